@@ -48,7 +48,7 @@ export const ENTRY_POINTS = {
     worker: "src/node/threads/worker.ts",
     "disk-worker": "src/storage/thread/disk-worker.ts",
     "lease-worker": "src/remote/lease-worker.ts",
-    "backup-worker": "src/engine/backup-worker.ts",
+    "backup-worker": "src/open/backup-worker.ts",
     "password-worker": "src/client/auth/password-worker.ts",
   },
 };
@@ -105,7 +105,6 @@ const CHUNKS = {
   rpc: ["rpc/grpc/client", "wire/"],
   // The CLI needs these without an engine or a server, and connect() must not load them. It is small enough for import().
   "engine-limits": [
-    "discovery/lazy-parts",
     "engine/lazy-imports",
     "engine/limits",
     ...["backup", "discovery", "node", "sharing", "storage"].map((name) => `${name}/limits`),
@@ -116,7 +115,8 @@ const CHUNKS = {
   "server-constants": ["server/limits", "server/grpc/versions", "server/grpc/etcd-errors"],
   // Most of what Engine.open needs at first. The modules that call import() are in the next chunk, for tsx's sake.
   "engine-base": [
-    ...["engine-internals", "factory", "options/resolve-options"].map((name) => `engine/${name}`),
+    ...["engine-internals", "options/resolve-options"].map((name) => `engine/${name}`),
+    "open/factory",
     "client/urgent-log",
     "host/files/node-line-output",
     "node/call-errors",
@@ -128,7 +128,7 @@ const CHUNKS = {
   "engine-open": ["sharing/open-shared-engine"],
   // A bucket needs the proxy, which would otherwise bring the whole server with it.
   engine: ["engine/embedded-engine", "member/member", "host/network/node-proxy"],
-  "data-directory": ["engine/directory-lock", "engine/member-identity"],
+  "data-directory": ["member/directory-lock", "member/member-identity"],
   // Small modules that a starting replica shares with the backup.
   "backup-base": ["backup/hedge", "backup/log-tail", "backup/upload/forwarded-bucket", "node/consensus/failed-entry"],
   "server-core": ["server/serve"],

@@ -21,24 +21,20 @@ const LAYERS: Readonly<Record<string, string>> = {
   postgres: "errors.ts host",
   storage: "errors.ts version.ts thread-files.ts core core/raft host",
   transport: "errors.ts core core/raft host",
-  "discovery/limits.ts": "",
-  // The only file of discovery that another layer may import.
-  "discovery/index.ts": "discovery/node discovery",
   protocol: "errors.ts core core/raft core/kv host storage transport",
   client:
     "errors.ts version.ts thread-files.ts core core/raft core/kv host postgres storage protocol features/api.ts features/commands.ts",
   "snapshot-file": "errors.ts core core/raft core/kv host storage protocol wire features/state.ts",
-  // The part of discovery that runs on the node's thread. Membership calls it, and it uses membership's lower directories.
-  "discovery/node": "errors.ts core core/raft host transport protocol node discovery/limits.ts",
-  node: "snapshot-file errors.ts version.ts thread-files.ts core core/raft core/kv host storage transport protocol features/node.ts discovery/index.ts",
+  node: "snapshot-file errors.ts version.ts thread-files.ts core core/raft core/kv host storage transport protocol features/node.ts",
   backup: "errors.ts version.ts thread-files.ts core core/raft core/kv host postgres storage protocol node client",
   doctor: "protocol client",
-  member: "errors.ts core core/raft core/kv host protocol node client backup",
-  // The rest runs on the application's thread. Engine.open loads it, and it starts nodes in turn.
-  discovery:
-    "errors.ts version.ts core core/raft core/kv host storage transport protocol node client backup member engine discovery/limits.ts discovery/node",
+  member: "errors.ts core core/raft core/kv host storage protocol node client backup",
   engine:
-    "snapshot-file errors.ts version.ts thread-files.ts core core/raft core/kv host postgres storage transport protocol node client backup member features/client.ts features/lazy-modules.ts features/metrics.ts discovery/index.ts",
+    "errors.ts version.ts thread-files.ts core core/raft core/kv host postgres storage transport protocol node client backup member features/client.ts features/lazy-modules.ts features/metrics.ts",
+  discovery: "errors.ts version.ts core core/raft core/kv host storage transport protocol node client backup member engine",
+  recovery:
+    "errors.ts thread-files.ts core core/raft core/kv host storage protocol client snapshot-file node backup member engine discovery",
+  open: "errors.ts thread-files.ts core host storage protocol client node backup member engine discovery",
   wire: "errors.ts core core/kv host rpc protocol",
   remote:
     "errors.ts version.ts thread-files.ts index.ts core core/raft core/kv host rpc protocol client backup wire features/client.ts",
@@ -47,17 +43,13 @@ const LAYERS: Readonly<Record<string, string>> = {
   server:
     "adapters dashboard snapshot-file errors.ts version.ts thread-files.ts core core/raft core/kv host rpc protocol client engine wire features/server.ts",
   sharing:
-    "errors.ts version.ts thread-files.ts core core/kv host postgres storage protocol node client backup member engine wire remote",
-  "index.ts": "errors.ts core/raft storage client backup engine remote sharing",
+    "errors.ts version.ts thread-files.ts core core/kv host postgres storage protocol node client backup member engine open wire remote",
+  "index.ts": "errors.ts core/raft storage client backup engine recovery open remote sharing",
   "postgres.ts": "host postgres client backup",
   adapters: "errors.ts host client engine",
-  cli: "errors.ts version.ts index.ts core core/kv host rpc postgres client backup doctor engine wire remote sharing server features/cli.ts discovery/index.ts",
-  testing:
-    "errors.ts core core/raft core/kv host storage transport protocol node client engine wire remote server discovery/index.ts",
+  cli: "errors.ts version.ts index.ts core core/kv host rpc postgres client backup doctor engine wire remote sharing server features/cli.ts member discovery recovery open",
+  testing: "errors.ts core core/raft core/kv host storage transport protocol node client engine wire remote server discovery",
 };
-
-/** Its dynamic imports lead back to the layers that call it, and so are no part of a cycle. */
-const LAZY_DISCOVERY = "discovery/lazy-parts.ts";
 
 /**
  * A feature's roles, each a file or a directory of that name. For each: the feature's other roles, and the kernel's layers, that
@@ -127,7 +119,6 @@ function layerOf(file: string): string | undefined {
 /** Returns the subdirectory of its layer that contains the file, or the file itself if there is none. */
 function partOf(file: string): string {
   const layer = layerOf(file)!;
-  if (layer === "discovery/node") return layer;
   // Membership is as large as a layer, so its subdirectories must be free of cycles too.
   const depth = (file.startsWith("node/membership/") ? "node/membership" : layer).split("/").length;
   return file.split("/", depth + 1).join("/");
@@ -187,10 +178,8 @@ for (const source of listFiles("src")) {
     const target = path.posix.join(path.posix.dirname(file), match[1] ?? match[2]!);
     const importer = checkImport(file, target);
     if (importer !== undefined) problems.push(`${source}: ${importer} may not import ${target}`);
-    else if (!isTest(file) && file !== LAZY_DISCOVERY) {
-      addEdge(fileGraph, file, target);
-      addEdge(partGraph, partOf(file), partOf(target));
-    }
+    else if (!isTest(file)) addEdge(partGraph, partOf(file), partOf(target));
+    if (!isTest(file)) addEdge(fileGraph, file, target);
   }
   for (const [, comment = ""] of text.matchAll(/^\s*(?:\/?\*+|\/\/)(.*)$/gm)) {
     for (const [, name] of comment.matchAll(/(?<![\w@/.-])((?:[\w-]+\/)*[\w.-]*\w\.ts)\b/g)) {

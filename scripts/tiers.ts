@@ -70,7 +70,9 @@ export const nightlyOnlyFiles = (): readonly string[] => readList("nightly-only"
 export const mergeCheckPeers = (): readonly string[] => readList("peers");
 
 /** The directories whose tests run whole engines, mostly in virtual time, and so load and optimize the same code. */
-const ENGINE_DIRECTORIES = ["adapters", "client", "doctor", "engine", "node", "sharing", "testing"].map((name) => `src/${name}/`);
+const ENGINE_DIRECTORIES = ["adapters", "client", "doctor", "engine", "node", "open", "recovery", "sharing", "testing"].map(
+  (name) => `src/${name}/`,
+);
 
 /**
  * Combines the files of each directory, such as src/features or src/core/raft, to run in one process,

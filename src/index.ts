@@ -1,7 +1,7 @@
 /** d-engine: an embeddable, distributed coordination engine. */
 import type { Engine as EngineInterface } from "./engine/engine.ts";
-import { createFactory } from "./engine/factory.ts";
-import { recoverLazily, restoreLazily } from "./engine/lazy-recovery.ts";
+import { createFactory } from "./open/factory.ts";
+import { recoverLazily, restoreLazily } from "./recovery/lazy-recovery.ts";
 import { openApplicationEngine } from "./sharing/open-shared-engine.ts";
 import type {
   BucketRestoreOptions,
@@ -10,7 +10,7 @@ import type {
   RecoverResult,
   RestoreOptions,
   RestoreResult,
-} from "./engine/restore-options.ts";
+} from "./recovery/restore-options.ts";
 import type { OpenOptions } from "./engine/options/engine-options.ts";
 
 // With an alias, an application that emits declarations could not name the type that `open` returns.
@@ -170,7 +170,7 @@ export type {
   RecoverResult,
   RestoreOptions,
   RestoreResult,
-} from "./engine/restore-options.ts";
+} from "./recovery/restore-options.ts";
 export type { AnyEngineError, ErrorCode, ErrorDetails, ValueIssue } from "./errors.ts";
 export type { Admin, Inspection } from "./features/api.ts";
 export type {

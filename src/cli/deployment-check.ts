@@ -18,7 +18,6 @@ import { createOutboxTable, prepareOutboxTable } from "../postgres/outbox-schema
 import { checkTableSchema, readUrlParameter } from "../postgres/sql-table.ts";
 import { resolveOptions } from "../engine/options/resolve-options.ts";
 import { withEnvironment } from "../engine/settings/with-environment.ts";
-import { loadLedgerTools } from "../discovery/index.ts";
 
 /** Checks that run at the same time publish their addresses under this cluster ID. */
 const CHECK_CLUSTER_ID = "0000000000000000";
@@ -48,7 +47,7 @@ export async function* checkReplica(env: NodeJS.ProcessEnv, { stop, outboxUrl }:
     sources.map(async (source, at) => (await prepareBucket(source, variables[at]!, undefined))(clock)),
   );
   const servers: Server[] = [];
-  const { Ledger, StoreProbe, checkDeploymentKeys } = await loadLedgerTools();
+  const { Ledger, StoreProbe, checkDeploymentKeys } = await import("../discovery/tools.ts");
   try {
     for (const bucket of buckets) {
       await Promise.all([bucket.readEpoch?.(), new Ledger(bucket).readNewest()]);
@@ -103,7 +102,7 @@ function rejectPort(cause: unknown): never {
 
 /** Continues until `signal` aborts, because the others may still have to reach this check. */
 async function* reachOthers(bucket: Bucket, own: string, signal: AbortSignal): AsyncGenerator<string> {
-  const { Ledger, withoutSocketPaths } = await loadLedgerTools();
+  const { Ledger, withoutSocketPaths } = await import("../discovery/tools.ts");
   const ledger = new Ledger(bucket);
   const isReached = new Map<string, boolean>();
   await ledger.addAddress(CHECK_CLUSTER_ID, own);

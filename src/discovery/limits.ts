@@ -22,11 +22,6 @@ export const DISCOVERY_PROBE_INTERVAL_MS = 3_600_000;
 /** How soon it repeats a probe whose requests failed. A stalled request fails sooner, so probes rarely overlap. */
 export const DISCOVERY_PROBE_RETRY_MS = 60_000;
 
-// node/commit-rule.ts
-/** The pause after the store has been too slow doubles, until the attempts hold up writes for a hundredth of the time. */
-export const CATCH_UP_RETRY_MS_MIN = 10_000;
-export const CATCH_UP_RETRY_MS_MAX = 300_000;
-
 // running/heartbeat-recorder.ts
 /** How often the leader records a heartbeat in the ledger. Each is a PUT, 260,000 per month. */
 export const HEARTBEAT_RECORD_INTERVAL_MS = 10_000;

@@ -10,7 +10,7 @@ import { EngineError } from "../errors.ts";
 import { attachEngine, canAttach, createEngineHandle } from "./attached-engine.ts";
 import type { Watch } from "../client/watch.ts";
 import type { Engine } from "./engine.ts";
-import { openEngine } from "./open-engine.ts";
+import { openEngine } from "../open/open-engine.ts";
 import { repoUrl } from "../../test/support/paths.ts";
 import { temporaryDirectory } from "../../test/support/temporary-directory.ts";
 

@@ -24,10 +24,6 @@ export const WATCHERS_CEILING = 10_000_000;
 /** Several attempts to catch up with the leader must fit within AUTH_CACHE_STALE_MS_MAX. */
 export const AUTH_CACHE_REFRESH_MS = 1_000;
 
-// blocked-leader.ts
-/** How often the application's thread is tested for being blocked. */
-export const BLOCKED_LEADER_PING_INTERVAL_MS = 500;
-
 // certificates/certificate-manager.ts
 /** Interval at which certificate files are polled for renewals. The documentation of peer.tls promises this value. */
 export const CERTIFICATE_POLL_INTERVAL_MS = 5_000;

@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import type { LogRecord } from "../client/settings.ts";
-import { checkEngineOptions } from "../engine/open-engine.ts";
+import { checkEngineOptions } from "../open/open-engine.ts";
 import { resolveConnectOptions } from "../remote/options.ts";
 import { openCluster, until, untilAborted } from "./queues/test/queue-fixture.ts";
 

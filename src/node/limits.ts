@@ -142,3 +142,8 @@ export const SNAPSHOT_BACKPRESSURE_POLL_MS = 5;
 // persistence/snapshotter.ts
 /** Retry delay after a snapshot could not be written, for example on a full disk. */
 export const SNAPSHOT_WRITE_RETRY_MS = 5_000;
+
+// membership/discovery/commit-rule.ts
+/** The pause after the store has been too slow doubles, until the attempts hold up writes for a hundredth of the time. */
+export const CATCH_UP_RETRY_MS_MIN = 10_000;
+export const CATCH_UP_RETRY_MS_MAX = 300_000;

@@ -43,7 +43,7 @@ import { restoreMachine, type MachineRestorer, type NodeMachine } from "./persis
 import { prefaultSlabs, releasePrefaultedSlabs } from "../core/kv/table/slab-buffers.ts";
 import type { MemberId } from "../core/raft/configuration.ts";
 import { FEATURE_LEVEL_MIN } from "../core/feature-levels.ts";
-import { checkForTwin } from "../discovery/index.ts";
+import { checkForTwin } from "./membership/discovery/twins.ts";
 
 /**
  * Under sustained writes, a member that the quorum does not need lags by this much, so that it

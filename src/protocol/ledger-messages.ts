@@ -27,7 +27,7 @@ export interface LedgerRequests {
   readonly promise: PromiseRequest;
 }
 
-/** What the leader's next heartbeat is to say about a synchronous backup (node/commit-rule.ts). */
+/** What the leader's next heartbeat is to say about a synchronous backup (commit-rule.ts). */
 export type PromiseRequest = { readonly round: number } & (
   | { readonly kind: "make"; readonly ledgerId: string }
   /** "keep" repeats the promise of the newest heartbeat, and "release" does so only while the cluster is new. */

@@ -401,7 +401,7 @@ export interface NodeInspection {
   readonly laggingLearners: readonly string[];
   /** Not reported by etcd, nor by a node that has not joined its cluster. */
   readonly redundancy?: Redundancy | undefined;
-  /** Set while a peer may still reject this process for running on a copy of a data directory (discovery/node/twins.ts). */
+  /** Set while a peer may still reject this process for running on a copy of a data directory (twins.ts). */
   readonly awaitsAdmission?: true;
   /** By member, a committed index that is on its disk. Reported only by a leader with discovery. */
   readonly durableIndexes?: Readonly<Record<string, number>> | undefined;

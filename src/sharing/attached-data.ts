@@ -4,7 +4,7 @@
  */
 import { closeSync, fstatSync, openSync, statSync } from "node:fs";
 import { join } from "node:path";
-import { readMemberIdentity } from "../engine/member-identity.ts";
+import { readMemberIdentity } from "../member/member-identity.ts";
 import { EngineError } from "../errors.ts";
 import type { ProcessConnection } from "../remote/local/process-connection.ts";
 import { IDENTITY_FILE } from "../storage/identity-file.ts";

@@ -6,11 +6,12 @@
 import { closeSync, constants, existsSync, fchmodSync, lstatSync, openSync, rmdirSync, type Stats } from "node:fs";
 import { dirname } from "node:path";
 import type { LocalMember } from "../member/member.ts";
-import { openMember } from "../engine/open-engine.ts";
+import { openMember, type MemberHost } from "../open/open-engine.ts";
 import type { ResolvedOptions } from "../engine/options/resolve-options.ts";
 import { EngineError } from "../errors.ts";
 import { addExitHandler, type Exit, type ExitSteps } from "../host/process/node-exit.ts";
 import { ownProcessKey } from "../host/process/node-process-identity.ts";
+import type { StandbyThread } from "../host/threads/node-standby-thread.ts";
 import { stopNodeAtExit } from "../node/threads/thread-port.ts";
 import { retireDeadListener } from "../host/ipc/node-private-socket.ts";
 import { createNodeRandom } from "../host/node-random.ts";
@@ -109,7 +110,9 @@ export function removeIfEmpty(directory: string): void {
   bestEffort(() => rmdirSync(directory));
 }
 
-interface HostHooks {
+interface HostContext {
+  /** The node's thread, if it has been started ahead of time. */
+  readonly standby?: StandbyThread | undefined;
   /** Called first. It may throw to prevent the start. */
   readonly onElected?: () => void;
   /** Closes a cluster that an exit leaves claimed, so that the next start need not wait for this process's disk. */
@@ -122,7 +125,7 @@ export async function openHost(
   election: DataDirectoryLock,
   resolved: ResolvedOptions,
   options: NodeOptionValues,
-  { onElected, closeClaim }: HostHooks = {},
+  { standby, onElected, closeClaim }: HostContext = {},
 ): Promise<LocalMember> {
   const { node, settings } = resolved;
   const { maxRequestBytes, maxTxnOps, maxResponseBytes, minKeepAliveTtlMs } = settings;
@@ -143,7 +146,7 @@ export async function openHost(
   let reaper: LeaseReaper | undefined;
   /** The port of the latest node. With discovery, opening may start and stop several nodes. */
   let current: NodePort | undefined;
-  const host: ResolvedOptions["host"] = {
+  const host: MemberHost = {
     openPort: (open) => {
       const nodeId = randomId(createNodeRandom());
       const succession = new Succession().memory;
@@ -172,7 +175,7 @@ export async function openHost(
   });
   try {
     onElected?.();
-    return await openMember({ ...resolved, node: { ...node, waitForDirMs }, discovery, host });
+    return await openMember({ ...resolved, node: { ...node, waitForDirMs }, discovery }, { host, standby });
   } catch (error) {
     election.release();
     throw error;

@@ -8,7 +8,7 @@ import { checkFlag } from "../client/validation.ts";
 import type { EmbeddedEngine } from "../engine/embedded-engine.ts";
 import type { Engine } from "../engine/engine.ts";
 import { internalsOf } from "../engine/engine-internals.ts";
-import { checkEngineOptions, connectEngine, openResolvedEngine } from "../engine/open-engine.ts";
+import { checkEngineOptions, connectEngine, openResolvedEngine } from "../open/open-engine.ts";
 import type { EngineOptions, OpenOptions } from "../engine/options/engine-options.ts";
 import { resolveOptions, type ResolvedOptions } from "../engine/options/resolve-options.ts";
 import { withEnvironment, type Surroundings } from "../engine/settings/with-environment.ts";
@@ -219,7 +219,7 @@ async function openOrAttach(
       const election = await tryBecomeHost(directory);
       // The caller's signal aborts only Engine.open.
       const discovery = resolved.discovery && { ...resolved.discovery, signal: closing };
-      return election && (await openHost(directory, election, { ...resolved, discovery, standby }, described, { onElected }));
+      return election && (await openHost(directory, election, { ...resolved, discovery }, described, { standby, onElected }));
     },
   };
   const largerHostDeadline = clock.now() + Math.max(LARGER_HOST_WAIT_MS, options.waitForDirMs ?? 0);

@@ -2,7 +2,7 @@ import assert from "node:assert/strict";
 import { readdirSync, symlinkSync, writeFileSync } from "node:fs";
 import path from "node:path";
 import { test } from "node:test";
-import { checkEngineOptions, openMember } from "../engine/open-engine.ts";
+import { checkEngineOptions, openMember } from "../open/open-engine.ts";
 import { until } from "../host/test/until.ts";
 import { LeaseReaper } from "./process-leases.ts";
 import { temporaryDirectory } from "../../test/support/temporary-directory.ts";

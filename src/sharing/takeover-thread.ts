@@ -1,7 +1,7 @@
 /** Entry point of the thread that finishes a takeover for an exiting process, only to close the member (exit-takeover.ts). */
 import { setTimeout as sleep } from "node:timers/promises";
 import { workerData } from "node:worker_threads";
-import { checkEngineOptions } from "../engine/open-engine.ts";
+import { checkEngineOptions } from "../open/open-engine.ts";
 import type { EngineOptions } from "../engine/options/engine-options.ts";
 import { EngineError, messageOf } from "../errors.ts";
 import { connectPrivately } from "../host/ipc/node-private-socket.ts";

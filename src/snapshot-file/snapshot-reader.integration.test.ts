@@ -6,7 +6,7 @@ import { buffer } from "node:stream/consumers";
 import { test, type TestContext } from "node:test";
 import { PLACEHOLDER_LEASE, PLACEHOLDER_VALUE } from "../core/kv/table/placeholder.ts";
 import { loadSnapshotInput } from "./snapshot-input.ts";
-import { loadSnapshot } from "../engine/restore.ts";
+import { loadSnapshot } from "../recovery/restore.ts";
 import { createNodeRandom } from "../host/node-random.ts";
 import { Engine, type RestoreOptions } from "../index.ts";
 import { encodeProto } from "../wire/codec/message-codec.ts";

@@ -4,7 +4,6 @@ import { randomBytes, randomUUID } from "node:crypto";
 import { setImmediate } from "node:timers/promises";
 import type { ObjectStore } from "../client/backup-access.ts";
 import { equalBytes } from "../core/bytes.ts";
-import { loadLedgerTools } from "../discovery/index.ts";
 import { createNodeClock } from "../host/time/node-clock.ts";
 import { createNodeRandom } from "../host/node-random.ts";
 import type { SuiteCase } from "../storage/log-store-suite.ts";
@@ -78,7 +77,7 @@ const CASES: Readonly<Record<string, (a: ObjectStore, b: ObjectStore, root: stri
     }
   },
   "of two writes that overlap only one wins": async (bucket) => {
-    const { StoreProbe } = await loadLedgerTools();
+    const { StoreProbe } = await import("../discovery/tools.ts");
     strictEqual(await new StoreProbe({ bucket, clock: createNodeClock(), random: createNodeRandom() }).run(), undefined);
   },
   "if the store has an epoch, its clients agree on it, and a read in another epoch rejects": async (a, b, root) => {

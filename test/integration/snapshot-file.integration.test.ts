@@ -8,7 +8,7 @@ import path from "node:path";
 import { pipeline } from "node:stream/promises";
 import { test } from "node:test";
 import { Engine } from "d-engine";
-import { loadSnapshot } from "../../src/engine/restore.ts";
+import { loadSnapshot } from "../../src/recovery/restore.ts";
 import { temporaryDirectory } from "../support/temporary-directory.ts";
 
 const WRITERS = 16;

@@ -1,6 +1,6 @@
 /** @guarantee automatic-recovery */
 /*
- * A leader that makes and withdraws the promise of a synchronous backup (src/discovery/node/commit-rule.ts), while its requests
+ * A leader that makes and withdraws the promise of a synchronous backup (src/node/membership/discovery/commit-rule.ts), while its requests
  * to the store overlap and arrive late. models.interop.test.ts lists the configurations.
  *
  * Property: whenever the newest heartbeat has the promise, the backup has every committed entry, and no leader can serve without a

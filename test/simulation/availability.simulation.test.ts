@@ -8,7 +8,7 @@ const WATCH = "discovery/ledger/leader-watch.ts";
 const AUTOPILOT = "node/membership/changes/autopilot.ts";
 const LIVENESS = "node/membership/liveness/peer-liveness.ts";
 const MONITOR = "discovery/startup/cluster-monitor.ts";
-const PROBATION = "discovery/node/probation.ts";
+const PROBATION = "node/membership/discovery/probation.ts";
 const MEMBER = "member/member.ts";
 const SPLIT_BRAIN = /issued twice|was lost/;
 
@@ -52,7 +52,7 @@ testMutants("test/simulation/availability-scenarios.ts", [
     "a learner in another zone",
     /was promoted/,
     ["node/membership/changes/failure-domains.ts", ".filter((id) => liveness.isPromotable(raft, id, now));", ";"],
-    ["discovery/node/release-pairing.ts", ".filter((id) => liveness.isPromotable(raft, id, now));", ";"],
+    ["node/membership/discovery/release-pairing.ts", ".filter((id) => liveness.isPromotable(raft, id, now));", ";"],
   ],
   ["newcomers vote at once", "newcomers of a bad version", /no progress/, [PROBATION, "newcomers === 0 ||", "true ||"]],
   ["a second replica waits for its probation", "either of two replicas", /no progress/, [PROBATION, " || isPair", ""]],
@@ -60,7 +60,7 @@ testMutants("test/simulation/availability-scenarios.ts", [
     "a second replica is ready before it votes",
     "either of two replicas",
     /no progress/,
-    ["discovery/node/pair-readiness.ts", "(awaitsVote(raft) ||", "("],
+    ["node/membership/discovery/pair-readiness.ts", "(awaitsVote(raft) ||", "("],
   ],
   ["a replacement waits for its probation", "a replacement skips", /wrong replicas/, [PROBATION, " || replacesLostVoters", ""]],
   [
@@ -120,7 +120,7 @@ testMutants("test/simulation/availability-scenarios.ts", [
     "a hung disk is not a lost peer",
     "a pair goes on without a replica whose disk hangs",
     /no progress/,
-    ["discovery/node/tiebreak-detector.ts", "this.#liveness.isStalling(id);", "false;"],
+    ["node/membership/discovery/tiebreak-detector.ts", "this.#liveness.isStalling(id);", "false;"],
   ],
   [
     "the cluster lease is not enforced",
@@ -149,7 +149,7 @@ testMutants("test/simulation/availability-scenarios.ts", [
       "isLeased: isLeased ?? newest?.isLeased ?? false",
       "isLeased: isLeased || newest?.isLeased === true",
     ],
-    ["discovery/node/ledger-link.ts", " && (wantsLease || !isLeased)", ""],
+    ["node/membership/discovery/ledger-link.ts", " && (wantsLease || !isLeased)", ""],
   ],
   [
     "a bucket outage counts as silence",

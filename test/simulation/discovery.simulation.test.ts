@@ -126,7 +126,7 @@ testMutants("test/simulation/discovery-scenarios.ts", [
     "leaders that leave together pass the leadership around",
     "the survivors of a crash scale to zero",
     /no progress|failed to leave/,
-    ["discovery/node/departures.ts", "if (isVoter) this.#postponeTransfer();", ""],
+    ["node/membership/discovery/departures.ts", "if (isVoter) this.#postponeTransfer();", ""],
   ],
   [
     "a member that restarts at a new address does not publish it",
@@ -144,7 +144,7 @@ testMutants("test/simulation/discovery-scenarios.ts", [
     "a leaderless member asks about its first admission",
     "a replica that was admitted twice",
     /discarded its disk/,
-    ["discovery/node/leader-search.ts", "raft.previousConfigurationIndex", "0"],
+    ["node/membership/discovery/leader-search.ts", "raft.previousConfigurationIndex", "0"],
   ],
   [
     "the timeline that reaches into the retention period is deleted",

@@ -70,7 +70,7 @@ testMutants("test/simulation/failed-start-scenarios.ts", [
     "dropping the lease needs the lease",
     "a cluster starts although",
     /no progress/,
-    ["discovery/node/ledger-link.ts", "if (withdrawsLease(report))", "if (false)"],
+    ["node/membership/discovery/ledger-link.ts", "if (withdrawsLease(report))", "if (false)"],
   ],
   [
     "an empty backup counts as a cluster without writes",

@@ -2,8 +2,8 @@
 import { SCENARIOS } from "./lone-replica-scenarios.ts";
 import { testMutants, testScenarios } from "./scenario-tests.ts";
 
-const LINK = "discovery/node/ledger-link.ts";
-const RULE = "discovery/node/commit-rule.ts";
+const LINK = "node/membership/discovery/ledger-link.ts";
+const RULE = "node/membership/discovery/commit-rule.ts";
 const LOSES = /was lost|issued twice|lacks some of them/;
 
 testScenarios(SCENARIOS, { slow: ["a fault at each step of making", "a fault at each step of withdrawing"] });

@@ -2,7 +2,7 @@
 import { SCENARIOS } from "./lone-store-scenarios.ts";
 import { testMutants, testScenarios } from "./scenario-tests.ts";
 
-const LINK = "discovery/node/ledger-link.ts";
+const LINK = "node/membership/discovery/ledger-link.ts";
 const LOSES = /was lost|issued twice|lacks some of them/;
 
 testScenarios(SCENARIOS, { slow: ["a pair whose store is too far", "attempts to catch up"] });

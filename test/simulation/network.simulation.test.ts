@@ -24,13 +24,13 @@ testMutants("test/simulation/network-scenarios.ts", [
     "a replica that only dials does not read the addresses again",
     "a replica that only dials finds",
     /no progress/,
-    ["discovery/node/leader-search.ts", "...this.publishedAddresses, ", ""],
+    ["node/membership/discovery/leader-search.ts", "...this.publishedAddresses, ", ""],
   ],
   [
     "the last voter waits for a replica that only dials",
     "a replica that only dials neither",
     /no progress/,
-    ["discovery/node/departures.ts", ' && peerAddress !== ""', ""],
+    ["node/membership/discovery/departures.ts", ' && peerAddress !== ""', ""],
   ],
   [
     "a replica that only dials fences its cluster",

@@ -71,13 +71,13 @@ testMutants("test/simulation/orchestrator.ts", [
     "cloned volume",
     // The later checks may keep it safe, but only by stopping the original.
     new RegExp(`${SPLIT_BRAIN.source}|no progress`),
-    ["discovery/node/twins.ts", "&& twinQuery.isYes(outcome)", "&& false"],
+    ["node/membership/discovery/twins.ts", "&& twinQuery.isYes(outcome)", "&& false"],
   ],
   [
     "a late claim is forgotten",
     "late claims",
     /no progress/,
-    ["discovery/node/ledger-link.ts", ": this.#possiblyClaimed.includes(tiebreaker!)", ": false"],
+    ["node/membership/discovery/ledger-link.ts", ": this.#possiblyClaimed.includes(tiebreaker!)", ": false"],
   ],
   [
     "one-way links go unnoticed",

@@ -2,11 +2,11 @@
 import { SCENARIOS } from "./pair-scenarios.ts";
 import { testMutants, testScenarios } from "./scenario-tests.ts";
 
-const LINK = "discovery/node/ledger-link.ts";
-const DETECTOR = "discovery/node/tiebreak-detector.ts";
+const LINK = "node/membership/discovery/ledger-link.ts";
+const DETECTOR = "node/membership/discovery/tiebreak-detector.ts";
 const READINESS = "node/membership/readiness.ts";
 const LIVENESS = "node/membership/liveness/peer-liveness.ts";
-const PAIR_READINESS = "discovery/node/pair-readiness.ts";
+const PAIR_READINESS = "node/membership/discovery/pair-readiness.ts";
 const STOPS = /no progress/;
 const MISLEADS = /was ready throughout/;
 

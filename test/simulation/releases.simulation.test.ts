@@ -3,8 +3,8 @@
 import { SCENARIOS } from "./release-scenarios.ts";
 import { testMutants, testScenarios } from "./scenario-tests.ts";
 
-const PAIRING = "discovery/node/release-pairing.ts";
-const RELEASES = "discovery/node/release-overlap.ts";
+const PAIRING = "node/membership/discovery/release-pairing.ts";
+const RELEASES = "node/membership/discovery/release-overlap.ts";
 
 testScenarios(SCENARIOS, { slow: ["a release that has no name", "a failed rollout", "scaling up"] });
 
@@ -14,7 +14,7 @@ testMutants("test/simulation/release-scenarios.ts", [
     "a release is ready before it votes",
     "a named release",
     /no progress/,
-    ["discovery/node/pair-readiness.ts", "this.#releases.dependsOnOtherRelease(raft)", "false"],
+    ["node/membership/discovery/pair-readiness.ts", "this.#releases.dependsOnOtherRelease(raft)", "false"],
   ],
   ["starting times are ignored", "a release that has no name", /no progress/, [RELEASES, "newest === undefined", "true"]],
   [
@@ -33,7 +33,7 @@ testMutants("test/simulation/release-scenarios.ts", [
     "a learner leaves a successor",
     "a learner that leaves",
     /third voter/,
-    ["discovery/node/departures.ts", "= isVoter && (", "= ("],
+    ["node/membership/discovery/departures.ts", "= isVoter && (", "= ("],
   ],
   [
     "a member that has left counts as lost",

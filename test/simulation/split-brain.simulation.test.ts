@@ -6,7 +6,7 @@ import { SCENARIOS } from "./split-brain-scenarios.ts";
 const AGENT = "discovery/running/ledger-agent.ts";
 const HEARTBEATS = "discovery/running/heartbeat-recorder.ts";
 const RUNS = "discovery/ledger/run-claim.ts";
-const TWINS = "discovery/node/twins.ts";
+const TWINS = "node/membership/discovery/twins.ts";
 const SPLIT_BRAIN = /two clusters|two holders|issued twice|was lost|a twin is running/;
 
 testScenarios(SCENARIOS, { slow: ["a copy of a running replica joins"] });
@@ -53,7 +53,7 @@ testMutants("test/simulation/split-brain-scenarios.ts", [
     "a possible twin claims the tiebreaker at once",
     "a fresh copy that cannot reach its original",
     SPLIT_BRAIN,
-    ["discovery/node/tiebreak-detector.ts", " || now < this.twinUntil", ""],
+    ["node/membership/discovery/tiebreak-detector.ts", " || now < this.twinUntil", ""],
   ],
   [
     "a member campaigns without the last configuration",

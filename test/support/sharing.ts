@@ -4,7 +4,7 @@ import { readdirSync } from "node:fs";
 import path from "node:path";
 import type { TestContext } from "node:test";
 import { Engine, type EngineOptions } from "d-engine";
-import { checkDirectoryInUse } from "../../src/engine/directory-lock.ts";
+import { checkDirectoryInUse } from "../../src/member/directory-lock.ts";
 import { until } from "../../src/host/test/until.ts";
 import { NodeProcess, type ProcessOptions } from "./process-cluster.ts";
 import type { SharingCommand } from "./sharing-process.ts";

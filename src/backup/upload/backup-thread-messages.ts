@@ -1,4 +1,4 @@
-/** What the application's thread and the backup thread (engine/backup-worker.ts) exchange. */
+/** What the application's thread and the backup thread (open/backup-worker.ts) exchange. */
 import type { MessagePort } from "node:worker_threads";
 import type { LogRecord } from "../../client/settings.ts";
 import type { WireError } from "../../errors.ts";

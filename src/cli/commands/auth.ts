@@ -66,8 +66,8 @@ export const authRecover: CliCommand = defineCommand("auth recover", [OUTPUT_OPT
     const timeoutMs = parseTimeoutMs(line, AUTH_RECOVER_TIMEOUT_MS_DEFAULT);
     // Loaded lazily, so that other commands start faster.
     const [{ readMemberIdentity }, { checkDirectoryInUse }, { hashPassword }] = await Promise.all([
-      import("../../engine/member-identity.ts"),
-      import("../../engine/directory-lock.ts"),
+      import("../../member/member-identity.ts"),
+      import("../../member/directory-lock.ts"),
       import("../../client/auth/passwords.ts"),
     ]);
     if (readMemberIdentity(directory) === undefined)

@@ -1,7 +1,6 @@
 /** `bootstrap` lets one waiting replica start the first cluster of a deployment that uses DNS discovery. */
 import { existsSync } from "node:fs";
 import path from "node:path";
-import { loadLedgerTools } from "../../discovery/index.ts";
 import { messageOf } from "../../errors.ts";
 import { defineCommand, OUTPUT_OPTION, type CliCommand } from "../command.ts";
 import { EXIT, ExitError } from "../exit.ts";
@@ -20,11 +19,11 @@ export const bootstrap: CliCommand = defineCommand("bootstrap", [OUTPUT_OPTION])
     const directory = path.resolve(line.text("data-dir")!);
     const signal = withTimeoutSignal(io.signal, parseTimeoutMs(line, BOOTSTRAP_TIMEOUT_MS_DEFAULT));
     // Loaded lazily, so that other commands start faster.
-    const { readMemberIdentity } = await import("../../engine/member-identity.ts");
+    const { readMemberIdentity } = await import("../../member/member-identity.ts");
     const existing = readMemberIdentity(directory);
     if (existing?.phase === "active")
       throw new ExitError(EXIT.rejected, `${directory} already belongs to cluster ${existing.clusterId}`);
-    const { BOOTSTRAP_REQUEST_FILE } = await loadLedgerTools();
+    const { BOOTSTRAP_REQUEST_FILE } = await import("../../discovery/tools.ts");
     const request = path.join(directory, BOOTSTRAP_REQUEST_FILE);
     try {
       writeFileSync(request, "");

@@ -1,5 +1,5 @@
 /** `recover` starts a new cluster from one member's disk, for disaster recovery after quorum loss. */
-import type { RecoveryCandidate, RecoveryComparison } from "../../engine/recover.ts";
+import type { RecoveryCandidate, RecoveryComparison } from "../../recovery/recover.ts";
 import { OUTPUT_OPTION, defineCommand, type CliCommand, parseInteger } from "../command.ts";
 import { EXIT, usageError } from "../exit.ts";
 import { formatTable } from "../output.ts";
@@ -9,7 +9,7 @@ import { readReply } from "../input.ts";
 export const survivorInspect: CliCommand = defineCommand("survivor inspect <directory...>", [OUTPUT_OPTION])
   .description("Report the contents of surviving members' data directories, and the best one to recover from.")
   .runs(async (line, io) => {
-    const { compareRecoveryCandidates, inspectRecoveryCandidate } = await import("../../engine/recover.ts");
+    const { compareRecoveryCandidates, inspectRecoveryCandidate } = await import("../../recovery/recover.ts");
     const survivors: RecoveryCandidate[] = [];
     // Sequentially, because each inspection needs as much memory as a member.
     for (const directory of line.rest) survivors.push(await inspectRecoveryCandidate(directory, io.signal));
@@ -31,7 +31,7 @@ export const recover: CliCommand = defineCommand("recover", [OUTPUT_OPTION])
   .option("--hot-copy", "The directory was copied while its member was running: use the newest consistent state in it")
   .option("-y, --yes", "Skip the confirmation prompt")
   .runs(async (line, io) => {
-    const { compareRecoveryCandidates, recoverWithConfirmation } = await import("../../engine/recover.ts");
+    const { compareRecoveryCandidates, recoverWithConfirmation } = await import("../../recovery/recover.ts");
     const from = line.text("from-survivor")!;
     const needsConfirmation = !line.flag("yes");
     if (needsConfirmation && !io.isTerminal.stdin)

@@ -66,7 +66,7 @@ const status = defineCommand("snapshot status <file>", [SKIP_HASH_CHECK_OPTION, 
   .description("Verify the backup in FILE and summarize its contents.")
   .runs(async (line, io) => {
     // Loaded lazily, so that other commands start faster.
-    const { loadSnapshot } = await import("../../engine/restore.ts");
+    const { loadSnapshot } = await import("../../recovery/restore.ts");
     const backup = await withBackupFile(line.positional("file"), (file) =>
       loadSnapshot(file, io.signal, line.flag("skip-hash-check")),
     );

@@ -13,7 +13,7 @@ import type { Config, Notice } from "../../engine/settings/setting.ts";
 import { SettingsReader } from "../../engine/settings/settings-reader.ts";
 import { withSettings, DEFAULT_SOURCE, type NoticedConfig } from "./load-config.ts";
 import { formatCountOf } from "../output.ts";
-import type { readMemberIdentity } from "../../engine/member-identity.ts";
+import type { readMemberIdentity } from "../../member/member-identity.ts";
 
 /**
  * Returns the settings with the members discovered through DNS. As in etcd, discovery is skipped if

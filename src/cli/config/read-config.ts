@@ -7,7 +7,7 @@
  */
 import { existsSync, lstatSync, readdirSync } from "node:fs";
 import path from "node:path";
-import { readMemberIdentity, hasJoined, isRemoved } from "../../engine/member-identity.ts";
+import { readMemberIdentity, hasJoined, isRemoved } from "../../member/member-identity.ts";
 import { resolveOptions } from "../../engine/options/resolve-options.ts";
 import { SettingError, type Config, type Notice } from "../../engine/settings/setting.ts";
 import { resolveServeOptions } from "../../server/serve-options.ts";
@@ -19,7 +19,7 @@ import { discoverMembers } from "./discovery.ts";
 import { DEFAULT_SOURCE, loadConfig, withGivenNames, withSettings, type NoticedConfig } from "./load-config.ts";
 import { buildNodeConfig, type NodeConfig, withOwnCertificates } from "./node-config.ts";
 import type { MemberAddressList } from "../../engine/settings/peer-settings.ts";
-import { GITIGNORE_FILE } from "../../engine/gitignore.ts";
+import { GITIGNORE_FILE } from "../../member/gitignore.ts";
 
 interface ValidatedConfig extends NoticedConfig {
   readonly settings: NodeConfig;
@@ -107,7 +107,7 @@ function withStoredName(config: Config, name: string | undefined): Config {
  * settings. Throws if etcd has run there, because its database may then lack entries that are only in its WAL.
  */
 async function withRestoredMembers(config: Config, dataDir: string): Promise<Config> {
-  const { readRestoredMembers } = await import("../../engine/etcd-import.ts");
+  const { readRestoredMembers } = await import("../../recovery/etcd-import.ts");
   const members = readRestoredMembers(dataDir);
   if (members === undefined)
     throw new ExitError(

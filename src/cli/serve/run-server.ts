@@ -7,10 +7,10 @@ import path from "node:path";
 import { flushCompileCache } from "../../host/threads/node-compile-cache.ts";
 import { platformCloseTimeoutMs } from "../../client/close-deadline.ts";
 import type { LogRecord } from "../../client/settings.ts";
-import { checkDirectoryInUse } from "../../engine/directory-lock.ts";
+import { checkDirectoryInUse } from "../../member/directory-lock.ts";
 import { internalsOf } from "../../engine/engine-internals.ts";
-import { readMemberIdentity } from "../../engine/member-identity.ts";
-import { openEngine } from "../../engine/open-engine.ts";
+import { readMemberIdentity } from "../../member/member-identity.ts";
+import { openEngine } from "../../open/open-engine.ts";
 import type { Engine } from "../../engine/engine.ts";
 import { EngineError } from "../../errors.ts";
 import { STANDALONE_ENGINES } from "../../server/server-internals.ts";
@@ -94,7 +94,7 @@ async function waitForDataDir({ directory, engine }: NodeConfig, log: ServerLog,
 async function importEtcd({ engine }: NodeConfig, log: ServerLog, signal: AbortSignal): Promise<void> {
   const { dataDir, name, bootstrap } = engine;
   const directory = path.resolve(String(dataDir));
-  const { importEtcdDirectory } = await import("../../engine/etcd-import.ts");
+  const { importEtcdDirectory } = await import("../../recovery/etcd-import.ts");
   const { warnings = [], ...imported } = (await importEtcdDirectory(directory, { name, bootstrap, signal })) ?? {};
   for (const warning of warnings) log.write("warn", warning);
   const message = `imported the etcd snapshot; ${path.join(directory, "member")} is no longer used and can be removed`;
@@ -107,7 +107,7 @@ async function importEtcd({ engine }: NodeConfig, log: ServerLog, signal: AbortS
  */
 async function forceNewCluster({ engine }: NodeConfig, log: ServerLog, signal: AbortSignal): Promise<void> {
   const directory = path.resolve(String(engine.dataDir));
-  const { isRecovered, recoverEngine } = await import("../../engine/recover.ts");
+  const { isRecovered, recoverEngine } = await import("../../recovery/recover.ts");
   if (isRecovered(directory)) {
     log.write(
       "warn",

@@ -5,7 +5,7 @@
  * has a committed configuration in its log, so from then on the whole cluster stops when the lease ends.
  *
  * A renewal may also promise that the backup is synchronous: the leader commits only entries that the backup has, so a successor
- * loses none (discovery/node/commit-rule.ts). Every leader needs a renewal in its own term, and so learns of that.
+ * loses none (node/membership/discovery/commit-rule.ts). Every leader needs a renewal in its own term, and so learns of that.
  */
 import { advanceCommit } from "./commit.ts";
 import type { RaftState } from "./state.ts";

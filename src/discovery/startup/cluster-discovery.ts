@@ -11,7 +11,7 @@ import { checkDialOnly } from "../../node/membership/identity/identity.ts";
 import type { Generation, GenerationClaim, Ledger } from "../ledger/ledger.ts";
 import { isLastRun } from "../ledger/run-claim.ts";
 import { DISCOVERY_POLL_MS_MAX, DISCOVERY_POLL_MS_MIN, DISCOVERY_REPAIR_INTERVAL_MS } from "../limits.ts";
-import { copyError } from "../node/twins.ts";
+import { copyError } from "../../node/membership/discovery/twins.ts";
 import type { Replica } from "../running/replica.ts";
 import { checkBackupOwner } from "./backup-owner.ts";
 import { ClusterMonitor } from "./cluster-monitor.ts";

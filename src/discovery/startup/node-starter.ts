@@ -11,7 +11,7 @@ import { hasEnded } from "../ledger/leader-watch.ts";
 import type { Generation, MemberRun } from "../ledger/ledger.ts";
 import { claimNextRun } from "../ledger/run-claim.ts";
 import { DISCOVERY_CHECK_MS, DISCOVERY_POLL_MS_MAX, DISCOVERY_POLL_MS_MIN, ADMISSION_POLL_MS } from "../limits.ts";
-import { isCopyError } from "../node/twins.ts";
+import { isCopyError } from "../../node/membership/discovery/twins.ts";
 import { Replica } from "../running/replica.ts";
 import type { ClusterMonitor } from "./cluster-monitor.ts";
 import { isKeyMismatch } from "./operator-advice.ts";

@@ -12,7 +12,7 @@ import { LocalCluster } from "../../node/test/local-cluster.ts";
 import type { EngineOptions } from "./engine-options.ts";
 import { resolveOptions } from "./resolve-options.ts";
 import type { LogRecord } from "../../client/settings.ts";
-import { openEngine } from "../open-engine.ts";
+import { openEngine } from "../../open/open-engine.ts";
 import { temporaryDirectory } from "../../../test/support/temporary-directory.ts";
 import { IS_WINDOWS, uncreatableDirectory } from "../../../test/support/platform.ts";
 

@@ -42,9 +42,6 @@ import {
 } from "../../client/validation.ts";
 import { checkBootstrap, checkJoin, checkMemberName } from "./bootstrap.ts";
 import { resolveDiscovery, toDiscoveryLocation, type ResolvedDiscovery } from "./discovery-options.ts";
-import type { NodePort } from "../../protocol/messages.ts";
-import type { StandbyThread } from "../../host/threads/node-standby-thread.ts";
-import type { ProcessListenerOptions } from "../../node/threads/process-listener.ts";
 import type { FeatureHost } from "../../client/scope/scope.ts";
 import { computeMemoryLimits, computeQuotaCapacity } from "./memory-budget.ts";
 import {
@@ -76,7 +73,6 @@ import { bestEffort } from "../../host/best-effort.ts";
 import { HOUR_MS } from "../../host/time/time-units.ts";
 import { toModuleSetting } from "../../storage/backends/module-setting.ts";
 import { WAL_SEGMENT_BYTES_DEFAULT } from "../../storage/limits.ts";
-import type { RunningNode } from "../../member/running-node.ts";
 
 /** Minimum length of a join key. A shorter key could be brute-forced from a recorded handshake. */
 const JOIN_KEY_LENGTH_MIN = 32;
@@ -171,17 +167,6 @@ export interface ResolvedOptions {
   readonly discovery?: ResolvedDiscovery | undefined;
   /** Whether a member that has failed is opened again. The server exits instead, and its supervisor restarts it. */
   readonly survivesFailures?: boolean;
-  /** Set if other processes may attach (sharing/hosting.ts). */
-  readonly host?: {
-    /** Wraps the start of each node's thread. */
-    openPort(open: (listener: ProcessListenerOptions) => NodePort): NodePort;
-    /** Called with each node that discovery will not replace. */
-    onOpened(node: RunningNode): void;
-    /** As in MemberOptions. */
-    readonly onEnded: () => void;
-  };
-  /** The node's thread, if it has been started ahead of time. */
-  readonly standby?: StandbyThread | undefined;
 }
 
 /**

@@ -56,7 +56,7 @@ import { MemberChanges } from "./changes/member-changes.ts";
 import { Autopilot } from "./changes/autopilot.ts";
 import { ElectionTimeoutRecord } from "./identity/election-timeout-record.ts";
 import { FailureDomains } from "./changes/failure-domains.ts";
-import { MembershipPolicy } from "../../discovery/index.ts";
+import { MembershipPolicy } from "./discovery/membership-policy.ts";
 
 /** A run that may have a twin claims no tiebreaker for this long, unless it finds a leader. By then the twin has stopped. */
 const TWIN_CLAIM_DELAY_MS = 15_000;

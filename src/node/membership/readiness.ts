@@ -6,7 +6,7 @@ import type { Raft } from "../../core/raft/raft.ts";
 import type { NodeContext } from "../context/node-context.ts";
 import type { LeaderProbe } from "./liveness/leader-probe.ts";
 import type { PeerLiveness } from "./liveness/peer-liveness.ts";
-import type { MembershipPolicy } from "../../discovery/index.ts";
+import type { MembershipPolicy } from "./discovery/membership-policy.ts";
 
 /** A member is not ready if an entry takes this many election timeouts to be applied. A call times out after five, by default. */
 const READY_STALL_TIMEOUTS = 4;

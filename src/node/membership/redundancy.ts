@@ -3,7 +3,7 @@ import type { Raft } from "../../core/raft/raft.ts";
 import type { Redundancy } from "../../protocol/ledger-messages.ts";
 import type { NodeContext } from "../context/node-context.ts";
 import type { PeerLiveness } from "./liveness/peer-liveness.ts";
-import type { MembershipPolicy } from "../../discovery/index.ts";
+import type { MembershipPolicy } from "./discovery/membership-policy.ts";
 
 interface Sources {
   readonly ledger: MembershipPolicy["ledger"];

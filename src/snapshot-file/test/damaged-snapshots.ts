@@ -8,7 +8,7 @@ import { existsSync } from "node:fs";
 import path from "node:path";
 import { Readable } from "node:stream";
 import { buffer } from "node:stream/consumers";
-import { loadSnapshot } from "../../engine/restore.ts";
+import { loadSnapshot } from "../../recovery/restore.ts";
 import { Engine, EngineError } from "../../index.ts";
 import { temporaryDirectory } from "../../../test/support/temporary-directory.ts";
 

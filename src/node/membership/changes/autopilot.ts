@@ -23,7 +23,7 @@ import type { NodeContext } from "../../context/node-context.ts";
 import type { PolledComponent } from "../../context/node-component.ts";
 import { isConfigurationSettled, promotableLearners, proposeVoters } from "../voters.ts";
 import type { PeerLiveness } from "../liveness/peer-liveness.ts";
-import type { MembershipPolicy } from "../../../discovery/index.ts";
+import type { MembershipPolicy } from "../discovery/membership-policy.ts";
 
 /**
  * Unreachable voters are demoted without a replacement only if this many voters remain, the fewest

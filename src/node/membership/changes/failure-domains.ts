@@ -15,7 +15,7 @@ import { decodePlacement, encodePlacement, type MemberPlacement } from "../../fr
 import { RELEASE_READY_WAIT_TIMEOUTS } from "../../limits.ts";
 import { isConfigurationSettled, promotableLearners, proposeVoters } from "../voters.ts";
 import type { PeerLiveness } from "../liveness/peer-liveness.ts";
-import type { MembershipPolicy } from "../../../discovery/index.ts";
+import type { MembershipPolicy } from "../discovery/membership-policy.ts";
 
 interface Dependencies {
   readonly liveness: PeerLiveness;

@@ -42,7 +42,7 @@ import { hasCaughtUp, isConfigurationSettled } from "../voters.ts";
 import type { Call } from "../../../protocol/call-table.ts";
 import { MEMBER_REJECTIONS } from "../../../protocol/member-rejections.ts";
 import { INTERNAL_CHANGE_RETRY_MS } from "../../limits.ts";
-import type { MembershipPolicy } from "../../../discovery/index.ts";
+import type { MembershipPolicy } from "../discovery/membership-policy.ts";
 
 /** Maximum number of pending membership changes from local callers. */
 export const MEMBER_CHANGES_MAX = 64;

@@ -23,7 +23,7 @@ import type { PolledComponent } from "../../context/node-component.ts";
 import { OTHER_PROCESS_REJECTIONS } from "../../../transport/socket-errors.ts";
 import { PEER_REJECTION_VALID_MS } from "../../limits.ts";
 import { VersionCheck } from "./version-check.ts";
-import type { MembershipPolicy } from "../../../discovery/index.ts";
+import type { MembershipPolicy } from "../discovery/membership-policy.ts";
 
 /** Maximum number of admitted peers that are not in the configuration. Above it, the oldest is evicted. */
 const UNKNOWN_PEERS_MAX = 64;

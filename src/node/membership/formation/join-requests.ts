@@ -42,7 +42,7 @@ import {
   decodeFields,
 } from "../../frames/join-frames.ts";
 import { isConfigurationSettled } from "../voters.ts";
-import type { MembershipPolicy } from "../../../discovery/index.ts";
+import type { MembershipPolicy } from "../discovery/membership-policy.ts";
 
 /**
  * The leader drops a join request that is not repeated within this time, and reserves a new

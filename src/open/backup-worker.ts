@@ -22,7 +22,6 @@ import { Calls } from "../client/calls/calls.ts";
 import { PENDING_CALLS_DEFAULT } from "../client/limits.ts";
 import type { LogRecord } from "../client/settings.ts";
 import { REQUEST_BYTES_MAX } from "../core/limits.ts";
-import { loadLedgerAgent } from "../discovery/index.ts";
 import type { NodeAccess } from "../member/node-access.ts";
 import { EngineError, fromWire } from "../errors.ts";
 import { createBufferCollector } from "../host/memory/buffer-collector.ts";
@@ -46,7 +45,7 @@ const DRIVER_WARNING =
   "the backup thread cannot load the PostgreSQL driver, so the store depends on the application's event loop; " +
   "install the driver beside the bundle";
 
-type Discovery = Awaited<ReturnType<typeof loadLedgerAgent>>;
+type Discovery = typeof import("../discovery/running/backup-thread.ts");
 
 class BackupWorker {
   readonly #parent: MessagePort;
@@ -67,7 +66,7 @@ class BackupWorker {
   }
 
   async start({ nodePort, target, ledger }: BackupWorkerStart): Promise<void> {
-    this.#discovery = await loadLedgerAgent();
+    this.#discovery = await import("../discovery/running/backup-thread.ts");
     const bucket = target && (await this.#openStore("backup", target.store));
     this.#ledgerBucket = ledger === undefined ? bucket : await this.#openStore("ledger", ledger);
     const log = (record: LogRecord): void => this.#post({ kind: "log", record });

@@ -1,8 +1,8 @@
 /** What discovery decides for a node: who votes, who breaks a tie, how a member leaves, and whether it is a copy. */
-import type { MemberId } from "../../core/raft/configuration.ts";
-import type { NodeContext } from "../../node/context/node-context.ts";
-import type { MemberPlacement } from "../../node/frames/member-frames.ts";
-import type { PeerLiveness } from "../../node/membership/liveness/peer-liveness.ts";
+import type { MemberId } from "../../../core/raft/configuration.ts";
+import type { NodeContext } from "../../context/node-context.ts";
+import type { MemberPlacement } from "../../frames/member-frames.ts";
+import type { PeerLiveness } from "../liveness/peer-liveness.ts";
 import { Departures } from "./departures.ts";
 import { LeaderSearch, type LeaderSearchEvents } from "./leader-search.ts";
 import { LedgerLink, type BackupFacts } from "./ledger-link.ts";

@@ -2,13 +2,13 @@
  * Keeps the cluster available while two releases overlap. A platform may kill either. No majority survives that, but a pair with
  * one voter in each does, so the other members become learners.
  */
-import { assert } from "../../core/assert.ts";
-import type { MemberId } from "../../core/raft/configuration.ts";
-import type { Raft } from "../../core/raft/raft.ts";
-import type { NodeContext } from "../../node/context/node-context.ts";
-import type { MemberPlacement } from "../../node/frames/member-frames.ts";
-import type { PeerLiveness } from "../../node/membership/liveness/peer-liveness.ts";
-import { isConfigurationSettled, promotableLearners, proposeVoters } from "../../node/membership/voters.ts";
+import { assert } from "../../../core/assert.ts";
+import type { MemberId } from "../../../core/raft/configuration.ts";
+import type { Raft } from "../../../core/raft/raft.ts";
+import type { NodeContext } from "../../context/node-context.ts";
+import type { MemberPlacement } from "../../frames/member-frames.ts";
+import type { PeerLiveness } from "../liveness/peer-liveness.ts";
+import { isConfigurationSettled, promotableLearners, proposeVoters } from "../voters.ts";
 import type { LedgerLink } from "./ledger-link.ts";
 import type { Probation } from "./probation.ts";
 import { findOverlap, type Overlap } from "./release-overlap.ts";

@@ -1,5 +1,5 @@
 /** Says if the store is too far away for a survivor to make its promise (commit-rule.ts) within the documented two seconds. */
-import { WARNING_PHRASES } from "../../protocol/warning-kinds.ts";
+import { WARNING_PHRASES } from "../../../protocol/warning-kinds.ts";
 
 const DOCUMENTED_SECONDS = 2;
 /** A survivor needs this long to miss a peer that has vanished, and then sends this many requests in sequence. */

@@ -8,13 +8,13 @@
  * Nor is a replacement. It takes the vote of a dead or departing voter directly (autopilot.ts, departures.ts).
  * If it arrives later, it is promoted here without probation, provided that the proven voters remain a quorum without it.
  */
-import { assert } from "../../core/assert.ts";
-import type { MemberId } from "../../core/raft/configuration.ts";
-import type { Raft } from "../../core/raft/raft.ts";
-import type { PolledComponent } from "../../node/context/node-component.ts";
-import type { NodeContext } from "../../node/context/node-context.ts";
+import { assert } from "../../../core/assert.ts";
+import type { MemberId } from "../../../core/raft/configuration.ts";
+import type { Raft } from "../../../core/raft/raft.ts";
+import type { PolledComponent } from "../../context/node-component.ts";
+import type { NodeContext } from "../../context/node-context.ts";
 import type { LedgerLink } from "./ledger-link.ts";
-import type { PeerLiveness } from "../../node/membership/liveness/peer-liveness.ts";
+import type { PeerLiveness } from "../liveness/peer-liveness.ts";
 
 /** A newcomer enlarges the quorum after this many election timeouts. By default that is ten seconds, as in Consul. */
 const PROBATION_TIMEOUTS = 10;

@@ -5,9 +5,9 @@
  *
  * A replica that defers its vote serves from the start, and only its health check waits.
  */
-import type { Raft } from "../../core/raft/raft.ts";
-import type { NodeContext } from "../../node/context/node-context.ts";
-import { RELEASE_READY_WAIT_TIMEOUTS } from "../../node/limits.ts";
+import type { Raft } from "../../../core/raft/raft.ts";
+import type { NodeContext } from "../../context/node-context.ts";
+import { RELEASE_READY_WAIT_TIMEOUTS } from "../../limits.ts";
 import type { LedgerLink } from "./ledger-link.ts";
 import type { ReleasePairing } from "./release-pairing.ts";
 

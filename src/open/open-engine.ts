@@ -1,26 +1,43 @@
 /** Starts a member, whose node runs on its own thread or inline, and returns an engine on it. */
 import { warnIfTtlIsShort, type LogRecord } from "../client/settings.ts";
-import { loadReplicaStartup } from "../discovery/index.ts";
 import { EngineError, asEngineError, invalidArgument, blameArgument } from "../errors.ts";
 import { keepAliveUntil } from "../host/async/keep-alive.ts";
 import { withUnrefTimers } from "../host/time/clock.ts";
 import { createNodeClock } from "../host/time/node-clock.ts";
 import { RUNTIME } from "../host/node-runtime.ts";
-import { withPeerCredentials } from "./certificates/peer-credentials.ts";
+import { withPeerCredentials } from "../engine/certificates/peer-credentials.ts";
 import { checkLineDestination } from "../host/files/node-line-output.ts";
 import type { NodePort } from "../protocol/messages.ts";
+import type { StandbyThread } from "../host/threads/node-standby-thread.ts";
+import type { ProcessListenerOptions } from "../node/threads/process-listener.ts";
 import { openNodeThread, preloadNodeThread } from "../node/threads/thread-port.ts";
-import type { Engine } from "./engine.ts";
-import type { EmbeddedEngine } from "./embedded-engine.ts";
-import type { EngineOptions } from "./options/engine-options.ts";
-import { resolveOptions, type ResolvedOptions } from "./options/resolve-options.ts";
-import { internalsOf } from "./engine-internals.ts";
+import type { Engine } from "../engine/engine.ts";
+import type { EmbeddedEngine } from "../engine/embedded-engine.ts";
+import type { EngineOptions } from "../engine/options/engine-options.ts";
+import { resolveOptions, type ResolvedOptions } from "../engine/options/resolve-options.ts";
+import { internalsOf } from "../engine/engine-internals.ts";
 import type { LocalMember } from "../member/member.ts";
 import type { RunningNode } from "../member/running-node.ts";
 import { createNodeRandom } from "../host/node-random.ts";
 import { warnOfErrors, warnWhileWaitingForPeers } from "../client/urgent-log.ts";
-import { withGitignore } from "./gitignore.ts";
+import { withGitignore } from "../member/gitignore.ts";
 import { findMemoryShortage } from "../node/needed-quota-file.ts";
+
+/** What a process that lets others attach adds to its member (sharing/hosting.ts). */
+export interface MemberHost {
+  /** Wraps the start of each node's thread. */
+  openPort(open: (listener: ProcessListenerOptions) => NodePort): NodePort;
+  /** Called with each node that discovery will not replace. */
+  onOpened(node: RunningNode): void;
+  /** As in MemberOptions. */
+  readonly onEnded: () => void;
+}
+
+interface OpenContext {
+  readonly host?: MemberHost;
+  /** The node's thread, if it has been started ahead of time. */
+  readonly standby?: StandbyThread | undefined;
+}
 
 /** Like Engine.open with `exclusive`. */
 export async function openEngine(options: EngineOptions): Promise<Engine> {
@@ -44,25 +61,26 @@ export async function openResolvedEngine(resolved: ResolvedOptions): Promise<Emb
 }
 
 export async function connectEngine(member: LocalMember, { settings }: ResolvedOptions): Promise<EmbeddedEngine> {
-  const { openEmbeddedEngine } = await import("./embedded-engine.ts");
+  const { openEmbeddedEngine } = await import("../engine/embedded-engine.ts");
   const engine = await openEmbeddedEngine(member, createNodeClock(), { ...settings, logsStatus: false });
   warnOfErrors(internalsOf(engine)!.status);
   return engine;
 }
 
 /** Rejects like Engine.open. */
-export async function openMember(resolved: ResolvedOptions): Promise<LocalMember> {
+export async function openMember(resolved: ResolvedOptions, context: OpenContext = {}): Promise<LocalMember> {
   const shortage = findMemoryShortage(resolved.node);
   if (shortage !== undefined) throw shortage;
-  if (resolved.thread === "inline" || RUNTIME !== "Node.js" || (resolved.workerUrl ?? resolved.standby) !== undefined)
-    return await loadAndOpenMember(resolved);
+  if (resolved.thread === "inline" || RUNTIME !== "Node.js" || (resolved.workerUrl ?? context.standby) !== undefined)
+    return await loadAndOpenMember(resolved, context);
   // The threads start while this one loads the client's code and discovers the cluster.
   const standby = preloadNodeThread(undefined, resolved.node);
-  return await loadAndOpenMember({ ...resolved, standby }).finally(() => standby.close());
+  return await loadAndOpenMember(resolved, { ...context, standby }).finally(() => standby.close());
 }
 
-async function loadAndOpenMember(resolved: ResolvedOptions): Promise<LocalMember> {
-  const { settings, host, discovery } = resolved;
+async function loadAndOpenMember(resolved: ResolvedOptions, context: OpenContext): Promise<LocalMember> {
+  const { settings, discovery } = resolved;
+  const { host } = context;
   const { directory } = resolved.node;
   const [{ LocalMember }, { openRunningNode }] = await Promise.all([
     import("../member/member.ts"),
@@ -71,7 +89,7 @@ async function loadAndOpenMember(resolved: ResolvedOptions): Promise<LocalMember
   const backups = (resolved.backup ?? discovery) && (await import("../backup/upload/start-backup.ts"));
   const startBackup = await backups?.prepareBackup(resolved);
   const run = async (options: ResolvedOptions["node"]): Promise<RunningNode> => {
-    const port = await openNode({ ...resolved, node: options });
+    const port = await openNode({ ...resolved, node: options }, context);
     const node = await openRunningNode(port, createNodeClock(), settings, createNodeRandom());
     const log = ({ level, message, fields }: LogRecord): void => node.status.log(level, message, fields);
     node.backup = startBackup?.({ calls: node.context.calls, clock: node.context.clock, attach: port.attach, log });
@@ -79,7 +97,7 @@ async function loadAndOpenMember(resolved: ResolvedOptions): Promise<LocalMember
     return node;
   };
   const open = async (options: ResolvedOptions): Promise<RunningNode> => {
-    const replicas = discovery && (await loadReplicaStartup());
+    const replicas = discovery && (await import("../discovery/startup/open-replica.ts"));
     const backup = discovery === undefined ? options.backup : undefined;
     const findings = backup && (await (await import("./backup-check.ts")).checkBackup(backup, options.node));
     const node = await (replicas?.openReplica(options, run) ?? run({ ...options.node, ...findings }));
@@ -91,7 +109,7 @@ async function loadAndOpenMember(resolved: ResolvedOptions): Promise<LocalMember
   return new LocalMember(await withGitignore(directory, () => open(resolved)), {
     reopen: async (signal, last) => {
       if (discovery !== undefined) return await open({ ...resolved, discovery: { ...discovery, signal, isRejoining: true } });
-      (await import("./member-identity.ts")).checkSameData(directory!, last.clusterId);
+      (await import("../member/member-identity.ts")).checkSameData(directory!, last.clusterId);
       return await open(resolved);
     },
     survivesFailures: resolved.survivesFailures === true && directory !== undefined,
@@ -100,7 +118,8 @@ async function loadAndOpenMember(resolved: ResolvedOptions): Promise<LocalMember
 }
 
 /** Rejects like Engine.open. */
-export async function openNode({ node: requested, thread, workerUrl, host, standby }: ResolvedOptions): Promise<NodePort> {
+async function openNode(resolved: ResolvedOptions, { host, standby }: OpenContext): Promise<NodePort> {
+  const { node: requested, thread, workerUrl } = resolved;
   const node = requested.peer?.tls === undefined ? requested : await withPeerCredentials(requested);
   try {
     // The dynamic imports keep the node's and the storage's code out of a thread that does not run them.

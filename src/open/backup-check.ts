@@ -11,7 +11,7 @@ import { createNodeRandom } from "../host/node-random.ts";
 import { createNodeClock } from "../host/time/node-clock.ts";
 import type { BackupSummary, NodeOptions } from "../node/context/node-options.ts";
 import { isSingleNodeList } from "../node/membership/identity/bootstrap-list.ts";
-import { readMemberIdentity } from "./member-identity.ts";
+import { readMemberIdentity } from "../member/member-identity.ts";
 
 /** A member that has data starts without the comparison after this long, because a backup's outage must not stop it. */
 const LISTING_MS_MAX = 2_000;

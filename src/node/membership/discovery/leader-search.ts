@@ -6,20 +6,20 @@
  * One response proves a removal: a committed configuration that is at least as new as the member's last
  * admission lacks it only if it was removed.
  */
-import type { MemberId } from "../../core/raft/configuration.ts";
-import type { Raft } from "../../core/raft/raft.ts";
-import type { PeerAddress } from "../../transport/transport.ts";
-import type { PolledComponent } from "../../node/context/node-component.ts";
-import type { NodeContext } from "../../node/context/node-context.ts";
-import { isDialOnly } from "../../node/context/node-options.ts";
+import type { MemberId } from "../../../core/raft/configuration.ts";
+import type { Raft } from "../../../core/raft/raft.ts";
+import type { PeerAddress } from "../../../transport/transport.ts";
+import type { PolledComponent } from "../../context/node-component.ts";
+import type { NodeContext } from "../../context/node-context.ts";
+import { isDialOnly } from "../../context/node-options.ts";
 import {
   decodeMembershipQuery,
   decodeMembershipResponse,
   encodeMembershipQuery,
   encodeMembershipResponse,
   leaderQuery,
-} from "../../node/frames/join-frames.ts";
-import { JOIN_RETRY_MS } from "../../node/limits.ts";
+} from "../../frames/join-frames.ts";
+import { JOIN_RETRY_MS } from "../../limits.ts";
 
 export interface LeaderSearchEvents {
   onMoved(raft: Raft, id: MemberId, peerAddress: string): void;

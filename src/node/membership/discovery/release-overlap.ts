@@ -1,6 +1,6 @@
 /** Recognizes that a deployment is in progress. */
-import { assert } from "../../core/assert.ts";
-import type { MemberId } from "../../core/raft/configuration.ts";
+import { assert } from "../../../core/assert.ts";
+import type { MemberId } from "../../../core/raft/configuration.ts";
 
 /**
  * If the platform names no releases, a newcomer counts as a new one for this many election timeouts, plus the time by which it is

@@ -8,8 +8,8 @@ import { createNodeRandom } from "../host/node-random.ts";
 import type { NodeOptions } from "../node/context/node-options.ts";
 import { encodeIdentity, joiningIdentity } from "../node/membership/identity/identity.ts";
 import { archiveMember } from "../storage/member-replacement.ts";
-import { isRemoved, readMemberIdentity } from "./member-identity.ts";
-import { withDirectoryLock } from "./directory-lock.ts";
+import { isRemoved, readMemberIdentity } from "../member/member-identity.ts";
+import { withDirectoryLock } from "../member/directory-lock.ts";
 
 /** No-op unless the directory holds a removed member. Rejects with IN_USE or DISK_FAILED. */
 export async function replaceRemovedMember({ directory, waitForDirMs }: NodeOptions): Promise<void> {

@@ -3,12 +3,12 @@
  * alarm is safe, but leaves writes on one disk until the peer votes again. A winner that stops
  * before then takes the cluster with it, so a voter that is likely to stop lets its peer claim first.
  */
-import type { MemberId } from "../../core/raft/configuration.ts";
-import type { Raft } from "../../core/raft/raft.ts";
-import type { Tiebreak } from "../../core/raft/tiebreak.ts";
-import type { NodeContext } from "../../node/context/node-context.ts";
-import { hasTiebreaker } from "../../node/membership/voters.ts";
-import type { PeerLiveness } from "../../node/membership/liveness/peer-liveness.ts";
+import type { MemberId } from "../../../core/raft/configuration.ts";
+import type { Raft } from "../../../core/raft/raft.ts";
+import type { Tiebreak } from "../../../core/raft/tiebreak.ts";
+import type { NodeContext } from "../../context/node-context.ts";
+import { hasTiebreaker } from "../voters.ts";
+import type { PeerLiveness } from "../liveness/peer-liveness.ts";
 
 /** A voter that may itself be the unreachable one delays its claim by this many election timeouts. Its peer claims after one. */
 const TIEBREAK_YIELD_TIMEOUTS = 3;

@@ -5,16 +5,16 @@
  * A claim can take effect long after its request has failed, and would then lock out the other voter. So a pair replaces
  * any tiebreaker that one of them may have claimed, in this run or an earlier one, as soon as they are connected again.
  */
-import { assert } from "../../core/assert.ts";
-import type { Raft } from "../../core/raft/raft.ts";
-import type { LedgerReport, LedgerRequests, PromiseRequest } from "../../protocol/ledger-messages.ts";
-import { isSoleVoter } from "../../core/raft/quorum.ts";
-import { CLUSTER_LEASE_SHARE, SYNCHRONOUS_SILENCE_MS_MIN } from "../../protocol/ledger-messages.ts";
+import { assert } from "../../../core/assert.ts";
+import type { Raft } from "../../../core/raft/raft.ts";
+import type { LedgerReport, LedgerRequests, PromiseRequest } from "../../../protocol/ledger-messages.ts";
+import { isSoleVoter } from "../../../core/raft/quorum.ts";
+import { CLUSTER_LEASE_SHARE, SYNCHRONOUS_SILENCE_MS_MIN } from "../../../protocol/ledger-messages.ts";
 import { afterHeartbeat, CATCH_UP_MS_MAX, ELECTED, stepCommitRule, type CommitRule } from "./commit-rule.ts";
-import type { PolledComponent } from "../../node/context/node-component.ts";
-import type { NodeContext } from "../../node/context/node-context.ts";
-import { renewTiebreakerFrame } from "../../node/frames/member-frames.ts";
-import type { BackupReport } from "../../protocol/backup-messages.ts";
+import type { PolledComponent } from "../../context/node-component.ts";
+import type { NodeContext } from "../../context/node-context.ts";
+import { renewTiebreakerFrame } from "../../frames/member-frames.ts";
+import type { BackupReport } from "../../../protocol/backup-messages.ts";
 import { StoreLatency } from "./store-latency.ts";
 import { TailWatch } from "./tail-watch.ts";
 import type { TiebreakDetector } from "./tiebreak-detector.ts";

@@ -2,14 +2,14 @@
  * The leader's handling of members that are about to stop. Each request is repeated until it is fulfilled, and each call takes at
  * most one step toward that.
  */
-import { assert } from "../../core/assert.ts";
-import type { MemberId } from "../../core/raft/configuration.ts";
-import type { Raft } from "../../core/raft/raft.ts";
-import type { NodeContext } from "../../node/context/node-context.ts";
+import { assert } from "../../../core/assert.ts";
+import type { MemberId } from "../../../core/raft/configuration.ts";
+import type { Raft } from "../../../core/raft/raft.ts";
+import type { NodeContext } from "../../context/node-context.ts";
 import type { LedgerLink } from "./ledger-link.ts";
-import type { PeerLiveness } from "../../node/membership/liveness/peer-liveness.ts";
-import { hasCaughtUp, isConfigurationSettled, promotableLearners } from "../../node/membership/voters.ts";
-import { MEMBER_REJECTIONS } from "../../protocol/member-rejections.ts";
+import type { PeerLiveness } from "../liveness/peer-liveness.ts";
+import { hasCaughtUp, isConfigurationSettled, promotableLearners } from "../voters.ts";
+import { MEMBER_REJECTIONS } from "../../../protocol/member-rejections.ts";
 
 /** A leaving voter repeats its request with every heartbeat. A leaving leader waits until none has for this many. */
 const LEAVE_TRANSFER_HEARTBEATS = 3;

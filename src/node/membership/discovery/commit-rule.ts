@@ -19,8 +19,8 @@
  * Each change starts a new round, and a heartbeat counts only in the round for which it was written. Requests to the store
  * overlap and arrive late, so an old withdrawal could otherwise end a new promise.
  */
-import { nextBackoff } from "../../host/time/backoff.ts";
-import { CATCH_UP_RETRY_MS_MIN, CATCH_UP_RETRY_MS_MAX } from "../limits.ts";
+import { nextBackoff } from "../../../host/time/backoff.ts";
+import { CATCH_UP_RETRY_MS_MIN, CATCH_UP_RETRY_MS_MAX } from "../../limits.ts";
 
 /** Writes wait while the backup catches up. The attempt ends before they time out, which is after five seconds by default. */
 export const CATCH_UP_MS_MAX = 3_000;

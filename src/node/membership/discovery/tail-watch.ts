@@ -2,7 +2,7 @@
  * Notices a backup that stores no tail although the ledger stores heartbeats, as when the two are in different stores. An outage
  * of both does not count, because the promise could be withdrawn only once that is over.
  */
-import type { Raft } from "../../core/raft/raft.ts";
+import type { Raft } from "../../../core/raft/raft.ts";
 
 /**
  * Heartbeats are a second apart, so a stall is noticed after two to three seconds. A write waits for at most two segments, and

@@ -19,7 +19,7 @@ import { parseSegmentNumber } from "../storage/log/segment.ts";
 import type { RestoreOptions, RestoreResult } from "./restore-options.ts";
 import { restoreEngine } from "./restore.ts";
 import { renameSync, rmSync } from "../host/files/node-files.ts";
-import { GITIGNORE_FILE } from "./gitignore.ts";
+import { GITIGNORE_FILE } from "../member/gitignore.ts";
 
 export { readRestoredMembers } from "../snapshot-file/restored-directory.ts";
 

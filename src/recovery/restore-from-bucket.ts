@@ -6,7 +6,6 @@ import { replayBefore, replayPlan } from "../backup/restore/replay.ts";
 import type { RestorePlan } from "../backup/restore/restore-plan.ts";
 import { claimRevision } from "../backup/restore/revision-claim.ts";
 import { checkFlag, checkNumber } from "../client/validation.ts";
-import { loadLedgerTools } from "../discovery/index.ts";
 import { invalidArgument } from "../errors.ts";
 import { dateOf } from "../host/time/clock.ts";
 import { createNodeClock } from "../host/time/node-clock.ts";
@@ -64,7 +63,7 @@ export async function restoreFromBucket(options: BucketRestoreOptions): Promise<
 
 /** If discovery has another store than the backup, nothing here vouches for the tail, and its entries count as left out. */
 async function replayUpTo(reader: BackupReader, plan: RestorePlan, beforeEntry: number): ReturnType<typeof replayBefore> {
-  const { Ledger } = await loadLedgerTools();
+  const { Ledger } = await import("../discovery/tools.ts");
   const heartbeat = await reader.request((bucket) => new Ledger(bucket).readNewestHeartbeat(plan.timeline.clusterId));
   return await replayBefore(reader, plan, beforeEntry, { isSynchronous: heartbeat?.synchronous !== undefined });
 }

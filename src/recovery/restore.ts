@@ -20,16 +20,16 @@ import { LOCK_FILE } from "../storage/data-directory-lock.ts";
 import { openDiskStorage } from "../storage/thread/disk-storage.ts";
 import { diskThreadFile, hasThreadFile } from "../thread-files.ts";
 import { checkFlag, checkNumber, checkOptions, checkSignal } from "../client/validation.ts";
-import { checkBootstrap, checkMemberName } from "./options/bootstrap.ts";
+import { checkBootstrap, checkMemberName } from "../engine/options/bootstrap.ts";
 import { throwIfCallAborted } from "../client/calls/client-context.ts";
-import { resolveDirectory, defaultMemberName } from "./options/resolve-options.ts";
+import { resolveDirectory, defaultMemberName } from "../engine/options/resolve-options.ts";
 import type { LoadedSnapshotFile } from "../snapshot-file/snapshot-reader.ts";
 import type { SnapshotInput } from "../snapshot-file/snapshot-input.ts";
 import type { Revision } from "../client/kv.ts";
 import type { RestoreOptions, RestoreResult } from "./restore-options.ts";
 import { rmSync } from "../host/files/node-files.ts";
 import { bestEffort } from "../host/best-effort.ts";
-import { withGitignore, GITIGNORE_FILE } from "./gitignore.ts";
+import { withGitignore, GITIGNORE_FILE } from "../member/gitignore.ts";
 
 /** From this size, a disk thread saves more time than its start takes. */
 const DISK_THREAD_BYTES_MIN = 32 << 20;

@@ -22,15 +22,15 @@ import { openStorage } from "../storage/thread/disk-client.ts";
 import { openInlineDisk } from "../storage/thread/disk-thread.ts";
 import { throwIfCallAborted } from "../client/calls/client-context.ts";
 import { checkNumber, checkOptions, checkSignal } from "../client/validation.ts";
-import { resolveDirectory } from "./options/resolve-options.ts";
+import { resolveDirectory } from "../engine/options/resolve-options.ts";
 import type { Revision } from "../client/kv.ts";
-import { readMemberIdentity } from "./member-identity.ts";
+import { readMemberIdentity } from "../member/member-identity.ts";
 import type { RecoverOptions, RecoverResult } from "./restore-options.ts";
 import { checkEmptyDirectory, yieldUnlessAborted, createMemberDirectory } from "./restore.ts";
 import { rmSync } from "../host/files/node-files.ts";
 import { withTrimmedCopy } from "./hot-copy.ts";
 import { HOT_COPY_ADVICE } from "../storage/storage-errors.ts";
-import { withDirectoryLock } from "./directory-lock.ts";
+import { withDirectoryLock } from "../member/directory-lock.ts";
 
 /** Describes a survivor's state, to help an operator choose between survivors. */
 export interface RecoveryCandidate extends Pick<

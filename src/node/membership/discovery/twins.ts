@@ -7,16 +7,16 @@
  *
  * Discovery also numbers the runs in the bucket (discovery/ledger/run-claim.ts).
  */
-import { assert } from "../../core/assert.ts";
-import type { MemberId } from "../../core/raft/configuration.ts";
-import type { RecoveredLog } from "../../core/raft/ready.ts";
-import { EngineError, incompatibleError } from "../../errors.ts";
-import { PROVISIONAL_REJECTION, type Hello } from "../../transport/transport.ts";
-import type { Environment } from "../../node/context/environment.ts";
-import type { Identity, NodeContext } from "../../node/context/node-context.ts";
-import type { NodeOptions } from "../../node/context/node-options.ts";
-import { twinQuery } from "../../node/frames/join-frames.ts";
-import { lastConfiguration, toAdvertised } from "../../node/membership/identity/member-recovery.ts";
+import { assert } from "../../../core/assert.ts";
+import type { MemberId } from "../../../core/raft/configuration.ts";
+import type { RecoveredLog } from "../../../core/raft/ready.ts";
+import { EngineError, incompatibleError } from "../../../errors.ts";
+import { PROVISIONAL_REJECTION, type Hello } from "../../../transport/transport.ts";
+import type { Environment } from "../../context/environment.ts";
+import type { Identity, NodeContext } from "../../context/node-context.ts";
+import type { NodeOptions } from "../../context/node-options.ts";
+import { twinQuery } from "../../frames/join-frames.ts";
+import { lastConfiguration, toAdvertised } from "../identity/member-recovery.ts";
 
 /**
  * How long a starting member waits for its former address to accept a connection, in heartbeat intervals, each of which

@@ -11,7 +11,7 @@ import { saveIdentity } from "../storage/identity-file.ts";
 import { RECOVERY_REVISION_BUMP } from "../node/limits.ts";
 import { replaceMember } from "../storage/member-replacement.ts";
 import { fileSystemKilledAfter, KILLED } from "../storage/test/crashing-file-system.ts";
-import { readMemberIdentity } from "./member-identity.ts";
+import { readMemberIdentity } from "../member/member-identity.ts";
 import { compareRecoveryCandidates, inspectRecoveryCandidate, recoverWithConfirmation } from "./recover.ts";
 import { temporaryDirectory } from "../../test/support/temporary-directory.ts";
 import { freeAddresses } from "../host/test/free-addresses.ts";
