@@ -42,8 +42,17 @@ export function stepMember(phase: MemberPhase, event: LocalMemberEvent): readonl
   }
 }
 
-/** Returns whether a node that has failed, or failed to open, may work at the next start. A log entry would fail it again. */
+/**
+ * Returns whether another attempt may succeed, after a node has failed, or a process has failed to open one or to attach to one.
+ * Owners, attached processes and successors all decide by this. Anything else is final, because only a person can help.
+ */
 export function isTransientFailure(error: EngineError): boolean {
+  // A log entry would fail the next node too.
   if (EngineError.is(error, "INTERNAL")) return error.details.entry === undefined;
-  return ["DISK_FAILED", "NO_SPACE", "IN_USE"].includes(error.code);
+  return error.isRetryable || ["DISK_FAILED", "NO_SPACE", "IN_USE", "CLOSED"].includes(error.code);
+}
+
+/** Completes "reopening, because". */
+export function describeTransientFailure({ code, message }: EngineError): string {
+  return `of ${code}: ${message}`;
 }

@@ -11,7 +11,14 @@ import type { FromNode, NodePort, NodeStatus, ToNode } from "../protocol/message
 import { ClientStreams } from "./client-streams.ts";
 import { ReconnectingPort, type EnginePort, type StopRequest } from "./engine-port.ts";
 import { REOPEN_BACKOFF_MS_MAX, REOPEN_BACKOFF_MS_MIN, REOPEN_STABLE_MS } from "./limits.ts";
-import { isTransientFailure, stepMember, type MemberAction, type LocalMemberEvent, type MemberPhase } from "./member-state.ts";
+import {
+  describeTransientFailure,
+  isTransientFailure,
+  stepMember,
+  type MemberAction,
+  type LocalMemberEvent,
+  type MemberPhase,
+} from "./member-state.ts";
 import type { RunningNode } from "./running-node.ts";
 
 export interface MemberOptions {
@@ -162,8 +169,7 @@ export class LocalMember extends ReconnectingPort implements EnginePort {
   }
 
   #onFailure(failure: EngineError): void {
-    if (this.#options.survivesFailures && isTransientFailure(failure))
-      return this.#onLost(`of ${failure.code}: ${failure.message}`);
+    if (this.#options.survivesFailures && isTransientFailure(failure)) return this.#onLost(describeTransientFailure(failure));
     const hasNode = this.#phase === "catchingUp";
     if (this.#step("failed") !== "fail") return;
     this.failure = failure;

@@ -93,6 +93,8 @@ export class CallRouter {
     if (call.kind === "close") return this.#options.close(call.timeoutMs);
     // Inspection matters most when the node has failed.
     if (call.kind === "inspect" && phase !== "closed") return this.#inspect(call);
+    // A process decides by the failure itself whether to wait for another node.
+    if (call.kind === "attach" && failure !== undefined) return this.#postFailure(call.call, failure);
     const id = getResponseId(call);
     if (id !== undefined) this.#postFailure(id, nodeStoppedError(failure, false));
   }

@@ -108,7 +108,11 @@ async function loadAndOpenMember(resolved: ResolvedOptions, context: OpenContext
   };
   return new LocalMember(await withGitignore(directory, () => open(resolved)), {
     reopen: async (signal, last) => {
-      if (discovery !== undefined) return await open({ ...resolved, discovery: { ...discovery, signal, isRejoining: true } });
+      if (discovery !== undefined) {
+        // A process that has been a replica has served its probation.
+        const node = { ...resolved.node, defersVote: false };
+        return await open({ ...resolved, node, discovery: { ...discovery, signal, isRejoining: true } });
+      }
       (await import("../member/member-identity.ts")).checkSameData(directory!, last.clusterId);
       return await open(resolved);
     },

@@ -11,7 +11,7 @@ export const EXIT_CHECK_MS_MIN = 5;
 export const EXIT_CHECK_MS_MAX = 1_000;
 
 // process-port.ts
-/** Delay after a failed takeover, during which another process may succeed, for example one with a newer version. */
+/** Delay after a failed takeover, during which another process may succeed. */
 export const TAKEOVER_RETRY_MS = 1_000;
 
 // takeover-clock.ts

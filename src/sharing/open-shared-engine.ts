@@ -218,7 +218,7 @@ async function openOrAttach(
     takeOver: async (closing, onElected, standby) => {
       const election = await tryBecomeHost(directory);
       // The caller's signal aborts only Engine.open.
-      const discovery = resolved.discovery && { ...resolved.discovery, signal: closing };
+      const discovery = resolved.discovery && { ...resolved.discovery, signal: closing, isRejoining: true };
       return election && (await openHost(directory, election, { ...resolved, discovery }, described, { standby, onElected }));
     },
   };

@@ -5,14 +5,14 @@
 // oxlint-disable-next-line no-restricted-imports -- an exit cannot wait for another thread to look
 import { existsSync } from "node:fs";
 import { dirname } from "node:path";
-import { assert, InvariantError } from "../core/assert.ts";
+import { assert } from "../core/assert.ts";
 import { TAKEOVER_WAIT_MS_MAX, TAKEOVER_WARNING_MS } from "../client/limits.ts";
 import type { LogRecord } from "../client/settings.ts";
 import type { LocalReads } from "../client/data/reads.ts";
 import { ReconnectingPort, type EnginePort, type StopRequest } from "../member/engine-port.ts";
 import type { LocalMember } from "../member/member.ts";
-import { isTransientFailure } from "../member/member-state.ts";
-import { asEngineError, EngineError, fromWire, messageOf, toWire } from "../errors.ts";
+import { describeTransientFailure, isTransientFailure } from "../member/member-state.ts";
+import { asEngineError, EngineError, fromWire, toWire } from "../errors.ts";
 import { withUnrefTimers, type Clock, type Timer } from "../host/time/clock.ts";
 import { addExitHandler, type Exit, type ExitSteps } from "../host/process/node-exit.ts";
 import { NODE_SOCKET, SHARED_CALLS } from "../protocol/processes/process-messages.ts";
@@ -86,15 +86,6 @@ export interface ProcessPortOptions extends ProcessEnvironment, ProcessConnectio
   /** Omitted by a guest such as the CLI, which also advertises no client addresses. */
   readonly successor: Successor | undefined;
   log(record: LogRecord, isUrgent?: boolean): void;
-}
-
-/**
- * Another version has taken over, the data has changed or is corrupt, or an assertion has failed.
- * Retrying would only turn that into timeouts.
- */
-function isPermanent(error: unknown): boolean {
-  if (error instanceof InvariantError || EngineError.is(error, "CORRUPT")) return true;
-  return EngineError.is(error, "INCOMPATIBLE") && ["process protocol", "attached data"].includes(error.details.resource);
 }
 
 export class ProcessPort extends ReconnectingPort implements EnginePort {
@@ -278,8 +269,9 @@ export class ProcessPort extends ReconnectingPort implements EnginePort {
         return connection;
       })
       .catch((error: unknown) => {
-        if (isPermanent(error)) this.#abandon(asEngineError(error));
-        throw asEngineError(error);
+        const failure = asEngineError(error);
+        if (!isTransientFailure(failure)) this.#abandon(failure);
+        throw failure;
       })
       .finally(() => (this.#connecting = undefined)));
   }
@@ -363,14 +355,18 @@ export class ProcessPort extends ReconnectingPort implements EnginePort {
       return true;
     } catch (error) {
       if (signal.aborted) return false;
-      if (isPermanent(error)) throw error;
+      const failure = asEngineError(error);
+      if (!isTransientFailure(failure)) throw failure;
+      this.reopenReason = describeTransientFailure(failure);
+      this.reportOutage(this.#connection.status);
       /**
        * @message failed to take over the node; retrying
-       * The successor cannot open the store, and calls wait meanwhile. Fix the cause in `reason`.
+       * The successor cannot open the store, for a reason that may pass, such as a port in use. Calls wait meanwhile. Fix the
+       * cause in `reason`.
        */
-      log({ level: "error", message: "failed to take over the node; retrying", fields: { reason: messageOf(error) } });
+      log({ level: "error", message: "failed to take over the node; retrying", fields: { reason: failure.message } });
       await new Promise<void>((resolve) => this.#clock.setTimer(TAKEOVER_RETRY_MS, resolve));
-      throw asEngineError(error);
+      throw failure;
     }
   }
 
@@ -389,7 +385,7 @@ export class ProcessPort extends ReconnectingPort implements EnginePort {
     const failure = status.state.kind === "failed" ? fromWire(status.state.error) : undefined;
     // The host closes such a node, and opens another.
     if (failure !== undefined && successor !== undefined && isTransientFailure(failure))
-      this.reopenReason = `of ${failure.code}: ${failure.message}`;
+      this.reopenReason = describeTransientFailure(failure);
     else if (status.state.kind === "removed" && successor?.followsRecovery === true)
       this.reopenReason = "it was removed from its cluster";
     if (this.reopenReason !== undefined) return this.reportOutage(status);

@@ -66,6 +66,13 @@ test("the error names the entry and a command, which recovers the state before i
   assert.match(await runCli(context, ["survivor", "inspect", /preserved in (.*)/.exec(output)![1]!]), advice);
 });
 
+test("a process that attaches to a node which has failed for good gets that failure", async (context) => {
+  const dataDir = temporaryDirectory();
+  const owner = await open(context, { dataDir });
+  await assert.rejects(owner.queue("q").add("", { delayMs: FATAL_DELAY_MS }));
+  await assert.rejects(open(context, { dataDir }), { code: "INTERNAL", message: /log entry \d+/ });
+});
+
 test("a backup with such an entry is restored up to it, and a successor skips it only for an operator", async (context) => {
   const url = pathToFileURL(temporaryDirectory()).href;
   const openReplica = async (options: Partial<Library.EngineOptions> = {}): Promise<Library.Engine> => {

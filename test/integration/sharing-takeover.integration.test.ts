@@ -17,12 +17,15 @@ import {
 import { createServer } from "node:net";
 import path from "node:path";
 import { test, type TestContext } from "node:test";
+import { crc32 } from "node:zlib";
 import { Engine } from "d-engine";
 import { TAKEOVER_WARNING_MS } from "../../src/client/limits.ts";
 import { privatePipePath } from "../../src/host/ipc/node-private-pipe.ts";
 import { BUSY_FILE_WAIT_MS } from "../../src/host/limits.ts";
+import { freePorts } from "../../src/host/network/node-free-ports.ts";
 import { holdFile } from "../../src/host/test/busy-file.ts";
 import { until } from "../../src/host/test/until.ts";
+import { DIRECTORY_VERSION, SMALL_FILE_HEADER_BYTES } from "../../src/storage/small-file.ts";
 import { startSharing } from "../support/sharing.ts";
 import { temporaryDirectory } from "../support/temporary-directory.ts";
 
@@ -136,6 +139,33 @@ test("a takeover fails if the directory was replaced by a copy", UNLESS_WINDOWS,
 
 test("a takeover starts no new cluster in a directory that was emptied", TIMEOUT, async (t) => {
   assert.deepEqual(readdirSync(await assertFailsAfter(t, /found no data/, replaceData)), []);
+});
+
+test("a takeover fails on a directory that only a later version can read", TIMEOUT, async (t) => {
+  await assertFailsAfter(t, /version/, (dataDir) => {
+    const file = path.join(dataDir, "identity");
+    const bytes = readFileSync(file);
+    bytes.writeUInt32LE(DIRECTORY_VERSION + 1, 4);
+    bytes.writeUInt32LE(crc32(bytes.subarray(SMALL_FILE_HEADER_BYTES), crc32(bytes.subarray(0, 12))), 12);
+    writeFileSync(file, bytes);
+  });
+});
+
+test("a takeover that finds its port in use says so, and succeeds once the port is free", TIMEOUT, async (t) => {
+  const [port] = await freePorts(1);
+  const options = { dataDir: newDirectory(), name: "a", bootstrap: { a: `127.0.0.1:${port}` }, log: () => {} };
+  const peer = { listen: options.bootstrap.a };
+  const host = await startSharing(t, { ...options, peer });
+  await using engine = await Engine.open({ ...options, peer, timeoutMs: 60_000 });
+  await engine.put("k", "v");
+  host.request({ kind: "close" }).catch(() => {});
+  blockUntil(() => !readdirSync(options.dataDir).some((name) => name.startsWith("lock")));
+  const squatter = createServer().listen(port, "127.0.0.1");
+  t.after(() => squatter.close());
+  await until(() => /reopening, because of IN_USE/.test(engine.health().reasons.join()));
+  assert.equal(engine.health().live, true);
+  squatter.close();
+  assert.equal((await engine.get("k"))?.text(), "v");
 });
 
 test("a takeover fails on the files of another cluster", TIMEOUT, async (t) => {

@@ -26,9 +26,7 @@ import type { StoreSource } from "../../client/backup-access.ts";
 
 /** Resolves with the node of a ready replica. */
 export function openReplica(resolved: ResolvedOptions, open: DiscoveryHost["open"]): Promise<RunningNode> {
-  const node = withHostingPlatform(resolved);
-  // A process that has been a replica has served its probation.
-  return discover({ ...resolved, node: resolved.discovery!.isRejoining === true ? { ...node, defersVote: false } : node }, open);
+  return discover({ ...resolved, node: withHostingPlatform(resolved) }, open);
 }
 
 function withHostingPlatform({ node, backup, discovery, settings }: ResolvedOptions): ResolvedOptions["node"] {

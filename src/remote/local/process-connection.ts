@@ -46,8 +46,8 @@ export interface ProcessConnectionOptions {
 }
 
 /**
- * Resolves with undefined if no node accepts the connection. Rejects with INCOMPATIBLE or
- * OVERLOADED, or with UNAVAILABLE if the node has failed.
+ * Resolves with undefined if no node accepts the connection. Rejects with INCOMPATIBLE, OVERLOADED or
+ * CLOSED, or with the error that the node has failed with.
  */
 export function openProcessConnection(options: ProcessConnectionOptions): Promise<ProcessConnection | undefined> {
   return new Promise((resolve, reject) => {
