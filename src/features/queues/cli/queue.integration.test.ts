@@ -173,6 +173,6 @@ test("a payload with large integers and deep nesting is shown unchanged, and har
   const client = await connect({ endpoints: [address] });
   context.after(() => client.close());
   client.queue("q").work(({ data }) => data);
-  await queue.waitForResult("deep");
+  await assert.rejects(queue.waitForResult("deep"), { code: "REJECTED", message: /the result cannot be stored as JSON/ });
   assert.equal(await queue.waitForResult("next"), 1);
 });
