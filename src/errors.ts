@@ -300,10 +300,13 @@ export interface ErrorDetails {
    * `mayHaveApplied` is true for `sessionNotFound` and `sessionWindow`, and for a leadership transfer that a
    * previous leader may have started, and otherwise false.
    *
-   * What to do: `reason` identifies the unmet precondition. After `sessionNotFound` or `sessionWindow`, read the
-   * data before retrying the write.
+   * What to do: `reason` identifies the unmet precondition. For a membership change it is a sentence, and `kind`
+   * identifies the common cases. After `sessionNotFound` or `sessionWindow`, read the data before retrying the write.
    */
-  REJECTED: { readonly reason: string };
+  REJECTED: {
+    readonly reason: string;
+    readonly kind?: "memberNotFound" | "addressInUse" | "notCaughtUp" | "noQuorum" | "onlyVoter";
+  };
   /**
    * You no longer hold a lease (docs/concepts.md#leases), lock, leadership, permit, item, job or registered key,
    * and another process may have it by now. It was not renewed in time, was revoked, or was closed by its

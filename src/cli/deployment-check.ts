@@ -18,6 +18,7 @@ import { createOutboxTable, prepareOutboxTable } from "../postgres/outbox-schema
 import { checkTableSchema, readUrlParameter } from "../postgres/sql-table.ts";
 import { resolveOptions } from "../engine/options/resolve-options.ts";
 import { withEnvironment } from "../engine/settings/with-environment.ts";
+import { systemErrorCode } from "../host/best-effort.ts";
 
 /** Checks that run at the same time publish their addresses under this cluster ID. */
 const CHECK_CLUSTER_ID = "0000000000000000";
@@ -95,9 +96,8 @@ async function checkOutbox(url: string, { isRequired }: { readonly isRequired: b
 }
 
 function rejectPort(cause: unknown): never {
-  const message = messageOf(cause);
-  const advice = message.includes("EADDRINUSE") ? "if a replica runs here, set another port in" : "check";
-  throw new Error(`${message}; ${advice} D_ENGINE_PEER_LISTEN`);
+  const advice = systemErrorCode(cause) === "EADDRINUSE" ? "if a replica runs here, set another port in" : "check";
+  throw new Error(`${messageOf(cause)}; ${advice} D_ENGINE_PEER_LISTEN`);
 }
 
 /** Continues until `signal` aborts, because the others may still have to reach this check. */

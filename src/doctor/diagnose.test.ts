@@ -3,6 +3,7 @@ import { test, type TestContext } from "node:test";
 import type { Engine } from "../engine/engine.ts";
 import { createTestCluster, type TestClusterOptions } from "../testing/test-cluster.ts";
 import { diagnose } from "./diagnose.ts";
+import type { WarningCode } from "../protocol/diagnostics.ts";
 
 async function start(context: TestContext, options: TestClusterOptions = {}) {
   const cluster = await createTestCluster({ seed: 1, ...options });
@@ -35,15 +36,16 @@ test("a lost member is a warning, and critical once the quorum is lost", async (
 test("the advice on redundancy does not ask for replicas that are already there", async (context) => {
   const { leader } = await start(context, { nodes: 1 });
   const diagnostics = await leader.maintenance.getDiagnostics();
-  const adviceFor = (...others: readonly string[]): string => {
-    const warnings = ["no failure is tolerated: writes are on one disk only", ...others];
-    const members = diagnostics.members.map((member) => ({ ...member, report: { ...member.report!, warnings } }));
+  const adviceFor = (warnings: readonly string[], warningCodes?: readonly WarningCode[]): string => {
+    const { warningCodes: _, ...own } = diagnostics.members[0]!.report!;
+    const members = [{ ...diagnostics.members[0]!, report: { ...own, warnings, ...(warningCodes && { warningCodes }) } }];
     return diagnose({ ...diagnostics, members }).find(({ check }) => check === "redundancy")!.advice;
   };
-  assert.match(adviceFor(), /Run at least two replicas/);
-  assert.match(adviceFor("learner b is on probation, and must stay up for another 4 s"), /^Wait/);
-  assert.match(adviceFor("the discovery bucket is failing: timed out"), /bucket/);
-  assert.doesNotMatch(adviceFor("the discovery bucket is failing: timed out"), /replicas/);
+  assert.match(adviceFor(["any wording"], ["noRedundancy"]), /Run at least two replicas/);
+  assert.match(adviceFor(["a", "b"], ["noRedundancy", "probation"]), /^Wait/);
+  assert.equal(adviceFor(["a", "b"], ["noRedundancy", "bucketFailing"]), "Restore access to the discovery bucket.");
+  const ofRc5 = ["no failure is tolerated: writes are on one disk only", "the discovery bucket is failing: timed out"];
+  assert.equal(adviceFor(ofRc5), "Restore access to the discovery bucket.");
 });
 
 test("a nearly full quota is a warning, and critical once it rejects writes", async (context) => {

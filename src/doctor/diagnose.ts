@@ -1,6 +1,6 @@
 /** Derives findings from `maintenance.getDiagnostics()`. Pure, and free of Node.js's modules. */
 import type { Diagnostics, MemberDiagnostics, MemberReport } from "../client/diagnostics.ts";
-import { warningsOfKind } from "../protocol/warning-kinds.ts";
+import { warningsOf, type StatusWarning } from "../protocol/warning-codes.ts";
 
 /**
  * Thresholds for the p99 of WAL syncs. Above the warning, every write is slow. Above the critical one, writes
@@ -58,7 +58,7 @@ type Findings = Iterable<Finding>;
 /** Returns the findings, critical ones first. It reads no samples, events or slow requests, so `startAt` does not affect it. */
 export function diagnose(diagnostics: Diagnostics): Finding[] {
   const reporters = diagnostics.members.filter((member): member is Reporter => member.report !== undefined);
-  const warnings = reporters.flatMap(({ report }) => report.warnings);
+  const warnings = reporters.flatMap(({ report }) => warningsOf(report));
   const isSoleMember = diagnostics.members.length === 1;
   const memberChecks = [checkCorruption, checkDisk, checkOpenFiles, checkCertificates, checkNames, checkQuota, checkEventLoops];
   return [
@@ -119,20 +119,24 @@ const WARNING_CHECKS = [
   ],
 ] as const;
 
-function* checkWarnings(warnings: readonly string[]): Findings {
-  for (const [check, kind, advice] of WARNING_CHECKS) {
-    const found = [...new Set(warningsOfKind(warnings, kind))];
+function* checkWarnings(warnings: readonly StatusWarning[]): Findings {
+  for (const [check, code, advice] of WARNING_CHECKS) {
+    const found = [...new Set(messagesOf(warnings, code))];
     if (found.length === 0) continue;
-    const message = kind === "unsafeSetting" ? found.join("; ") : found[0]!;
+    const message = code === "unsafeSetting" ? found.join("; ") : found[0]!;
     const specific = check === "redundancy" ? adviseOnRedundancy(warnings) : undefined;
     yield { check, severity: "warning", message, advice: specific ?? advice };
   }
 }
 
+function messagesOf(warnings: readonly StatusWarning[], code: StatusWarning["code"]): string[] {
+  return warnings.filter((warning) => warning.code === code).map(({ message }) => message);
+}
+
 /** Returns the advice for a deployment that already has enough replicas. */
-function adviseOnRedundancy(warnings: readonly string[]): string | undefined {
-  if (warningsOfKind(warnings, "bucketFailing").length > 0) return "Restore access to the discovery bucket.";
-  const isOnProbation = warningsOfKind(warnings, "probation").length > 0;
+function adviseOnRedundancy(warnings: readonly StatusWarning[]): string | undefined {
+  if (messagesOf(warnings, "bucketFailing").length > 0) return "Restore access to the discovery bucket.";
+  const isOnProbation = messagesOf(warnings, "probation").length > 0;
   return isOnProbation ? "Wait a few seconds. A new replica votes once it has finished its probation." : undefined;
 }
 
@@ -270,8 +274,8 @@ function* checkHosts(reporters: readonly Reporter[]): Findings {
 }
 
 /** Members without the backup settings know only the leader's last report, so any member's complaint counts. */
-function* checkBackup(reporters: readonly Reporter[], warnings: readonly string[]): Findings {
-  const [failure] = warningsOfKind(warnings, "backupFailing");
+function* checkBackup(reporters: readonly Reporter[], warnings: readonly StatusWarning[]): Findings {
+  const [failure] = messagesOf(warnings, "backupFailing");
   const lagMs = Math.max(0, ...reporters.map(({ report }) => report.backupLagMs ?? 0));
   const isStale = lagMs >= DOCTOR_BACKUP_LAG_WARNING_MS;
   if (failure === undefined && !isStale) return;

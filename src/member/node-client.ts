@@ -10,7 +10,7 @@ import { withPeerProblems } from "../protocol/peer-problems.ts";
 import { Cancellation } from "../host/async/cancellation.ts";
 import type { ClientSettings } from "../client/settings.ts";
 import { logOrWarn } from "../client/urgent-log.ts";
-import { WARNING_PHRASES } from "../protocol/warning-kinds.ts";
+import { WARNING_PREFIXES } from "../protocol/warning-codes.ts";
 
 const STALLED = "stalled: writes have not been applied for several seconds; check the disks, the network and the store";
 
@@ -66,7 +66,7 @@ export abstract class NodeClient {
     const reasons = [...(state.kind === "ready" ? [] : [describeState(state)]), ...(stalls ? [STALLED] : [])];
     if (isServing && awaitsVote) reasons.push("waiting for its vote");
     if (state.kind === "starting" && reopenReason !== undefined) reasons.push(`reopening, because ${reopenReason}`);
-    const storeProblems = ledgerProblem === undefined ? [] : [`${WARNING_PHRASES.bucketFailing}: ${ledgerProblem}`];
+    const storeProblems = ledgerProblem === undefined ? [] : [`${WARNING_PREFIXES.bucketFailing}: ${ledgerProblem}`];
     return { live, ready, reasons: live ? [...reasons, ...peerProblems, ...storeProblems] : reasons };
   }
 

@@ -184,6 +184,7 @@ export class StatusReporter {
       spaceAlarms,
       corruptMembers,
       peerProblems,
+      peerProblemCodes: membership.peerProblems.codes,
       unreachableMembers: membership.peerProblems.unreachable,
       ...(downPeers.length === 0 ? {} : { downPeers }),
       isAuthEnabled,

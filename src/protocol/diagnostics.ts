@@ -91,6 +91,8 @@ export interface MemberReport {
   /** As in `Status`. */
   readonly alarms: readonly string[];
   readonly warnings: readonly string[];
+  /** The code of each of `warnings`, in their order. Absent if the member runs 1.0.0-rc.5. */
+  readonly warningCodes?: readonly WarningCode[];
   readonly peerProblems: readonly string[];
   /** One message for each peer host name that this member failed to resolve at its last attempt. */
   readonly unresolvedNames: readonly string[];
@@ -117,6 +119,20 @@ export interface MemberReport {
   readonly events: readonly MemberEvent[];
   readonly slowRequests: readonly SlowRequest[];
 }
+
+/** Identifies a warning, whatever its wording. A later version may add codes. */
+export type WarningCode =
+  | "backupFailing"
+  | "bucketFailing"
+  | "failover"
+  | "misplacedTable"
+  | "noRedundancy"
+  | "probation"
+  | "recovery"
+  | "slowStore"
+  | "unsafeRegions"
+  | "unsafeSetting"
+  | "other";
 
 /** The longest event-loop delay of one thread in the last minute. */
 export interface ThreadDelay {

@@ -1,6 +1,7 @@
 /** What a node and its replica (src/discovery) exchange about the ledger, which only the replica can reach. */
 import type { Win } from "../core/raft/configuration.ts";
 import type { Tiebreak } from "../core/raft/tiebreak.ts";
+import type { StatusWarning } from "./warning-codes.ts";
 
 /** A cluster with a synchronous backup is fenced after this much silence. A slow store makes it longer. */
 export const SYNCHRONOUS_SILENCE_MS_MIN = 5_000;
@@ -106,13 +107,13 @@ export interface Redundancy {
   readonly probation: readonly { readonly name: string; readonly remainingMs: number }[];
   readonly ledgerProblem?: string | undefined;
   /** As in StoreLatency. */
-  readonly latencyWarning?: string | undefined;
+  readonly latencyWarning?: StatusWarning | undefined;
   /** As in DatabaseState. */
   readonly tableAdvice?: string | undefined;
   /** As in the report of kind "regions". */
   readonly unsafeRegions?: readonly string[] | undefined;
   /** As in NodeOptions. */
-  readonly unsafeSettings?: readonly string[] | undefined;
+  readonly unsafeSettings?: readonly StatusWarning[] | undefined;
   readonly needsClusterLease: boolean;
   readonly isBackupSynchronous?: boolean;
   readonly recovery?: (Recovery & { readonly ageMs: number }) | undefined;

@@ -1,23 +1,25 @@
-/**
- * The reasons for rejecting a membership change that the server translates into etcd's errors. Only the text crosses the wire,
- * so they are written and recognized here. During a rolling upgrade, a reworded one reaches clients untranslated.
- */
+/** Why a leader rejects a membership change. */
+import type { ErrorDetails } from "../errors.ts";
 
+/** The details of the REJECTED error. Only the rejections that etcd has an error for have a `kind`. */
+export type MemberRejection = ErrorDetails["REJECTED"];
+export type MemberRejectionKind = NonNullable<MemberRejection["kind"]>;
+
+/** A member of 1.0.0-rc.5 recognizes these by their text, and passes a reworded one on to etcd's clients untranslated. */
 export const MEMBER_REJECTIONS = {
-  notFound: (id: string): string => `member ${id} not found`,
-  addressInUse: (name: string, address: string): string => `member ${name} already exists at ${address}`,
-  notCaughtUp: (id: string): string => `learner ${id} has not caught up`,
-  noQuorum: (reachable: number | string, voters: number | string): string =>
-    `only ${reachable} of the ${voters} resulting voters are reachable`,
-  onlyVoter: (id: string): string => `${id} is the only voter`,
+  memberNotFound: (id: string): MemberRejection => ({ kind: "memberNotFound", reason: `member ${id} not found` }),
+  addressInUse: (name: string, address: string): MemberRejection => ({
+    kind: "addressInUse",
+    reason: `member ${name} already exists at ${address}`,
+  }),
+  notCaughtUp: (id: string): MemberRejection => ({ kind: "notCaughtUp", reason: `learner ${id} has not caught up` }),
+  noQuorum: (reachable: number, voters: number): MemberRejection => ({
+    kind: "noQuorum",
+    reason: `only ${reachable} of the ${voters} resulting voters are reachable`,
+  }),
+  onlyVoter: (id: string): MemberRejection => ({ kind: "onlyVoter", reason: `${id} is the only voter` }),
 };
 
-export type MemberRejection = keyof typeof MEMBER_REJECTIONS;
-
-/** Returns the name of the rejection whose text matches `reason`, if any. */
-export function classifyMemberRejection(reason: string): MemberRejection | undefined {
-  return (Object.keys(MEMBER_REJECTIONS) as MemberRejection[]).find((name) => {
-    const literals = MEMBER_REJECTIONS[name]("\0", "\0").split("\0");
-    return new RegExp(`^${literals.map((literal) => RegExp.escape(literal)).join(".*")}$`, "s").test(reason);
-  });
+export function isMemberRejectionKind(kind: string | undefined): kind is MemberRejectionKind {
+  return kind !== undefined && Object.hasOwn(MEMBER_REJECTIONS, kind);
 }

@@ -25,6 +25,7 @@ import type { TlsConfig } from "../transport/peer-tls.ts";
 import type { PeerTraffic } from "../transport/transport.ts";
 import type { UsageLimit } from "../core/kv/auth/usage-limits.ts";
 import type { Consistency, FeatureLevelState } from "./public-types.ts";
+import type { ConnectionProblemCode } from "../transport/connection-problem.ts";
 
 export type { Consistency, EncodedCertificateStatus, FeatureLevelState };
 
@@ -342,6 +343,8 @@ export interface NodeStatus {
    * (ECONNREFUSED)".
    */
   readonly peerProblems: readonly string[];
+  /** The code of each, if the node has reported them itself. */
+  readonly peerProblemCodes?: readonly ConnectionProblemCode[];
   /** The members that `peerProblems` describes. */
   readonly unreachableMembers?: readonly string[];
   /** The peers that have stopped accepting connections, which suggests that their processes have exited. */
@@ -407,7 +410,7 @@ export interface NodeInspection {
   readonly durableIndexes?: Readonly<Record<string, number>> | undefined;
   readonly backup?: EncodedBackupStatus;
   /** Set if this member has the backup settings, but no member has ever reported an upload. */
-  readonly backupWarning?: string;
+  readonly backupError?: string;
   /** As in EncodedMemberReport. */
   readonly backupLagMs?: number;
   /** `threads` and `slowRequestCount` are not reported by etcd. */

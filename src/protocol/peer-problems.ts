@@ -8,6 +8,3 @@ export function withPeerProblems(message: string, problems: readonly string[]): 
   const more = problems.length > PEER_PROBLEMS_LISTED_MAX ? `; and ${problems.length - PEER_PROBLEMS_LISTED_MAX} more` : "";
   return `${message}. Cannot connect to ${problems.slice(0, PEER_PROBLEMS_LISTED_MAX).join("; ")}${more}`;
 }
-
-/** Starts the problem with a member that has rejected a request to join. */
-export const JOIN_REJECTION = "it does not admit this node: ";

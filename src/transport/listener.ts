@@ -36,10 +36,11 @@ import {
   type PeerSecurity,
   type TlsConfig,
 } from "./peer-tls.ts";
-import { describeSocketError, OTHER_PROCESS_REJECTIONS, wrongMemberRejection } from "./socket-errors.ts";
+import { describeSocketError, wrongMemberRejection } from "./socket-errors.ts";
 import type { ReturnPath } from "./return-path.ts";
 import type { Hello } from "./transport.ts";
 import { assert } from "../core/assert.ts";
+import { formatHandshakeRejection, parseHandshakeRejection } from "./handshake-rejection.ts";
 
 /** A rejected certificate's subject is truncated to this length in reports. */
 const REJECTED_SUBJECT_LENGTH_MAX = 200;
@@ -285,12 +286,12 @@ export class Listener {
 
   #checkHello(hello: Hello, target: MemberId | undefined): string | undefined {
     const local = this.#context.hello();
-    if (hello.memberId === local.memberId) return `${OTHER_PROCESS_REJECTIONS.self}dialed ${local.name}`;
+    if (hello.memberId === local.memberId) return formatHandshakeRejection("sameId", `dialed ${local.name}`);
     if (this.#accepted.size >= this.#context.limits.maxAccepted) return `${local.name} has too many connections`;
     const rejection = checkProtocol(local, hello) ?? this.#context.events.admit(hello);
     // Member IDs from another cluster mean nothing to the dialer.
-    if (target === undefined || target === local.memberId || rejection?.startsWith(OTHER_PROCESS_REJECTIONS.cluster) === true)
-      return rejection;
+    const isOtherCluster = rejection !== undefined && parseHandshakeRejection(rejection).code === "cluster";
+    if (target === undefined || target === local.memberId || isOtherCluster) return rejection;
     // Accepting a dial that was meant for another member would replace the dialer's real connection to this one. This takes
     // precedence, so that the dialer does not attribute any other rejection to the member that it wanted.
     return wrongMemberRejection(local, target);

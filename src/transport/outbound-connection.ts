@@ -24,12 +24,14 @@ import { commonProtocol, decodeControl, encodeHello, encodeRejection, type Conne
 import { PEER_ADVERTISED_ENDPOINTS_MAX, type TransportLimits } from "./limits.ts";
 import type { PeerResolver } from "./peer-resolver.ts";
 import { probeAlternatives } from "./happy-eyeballs.ts";
-import { explainClosed, isHandshakeRejection, wrongMemberRejection, OTHER_PROCESS_REJECTIONS } from "./socket-errors.ts";
+import { explainClosed, wrongMemberRejection, type CloseCause } from "./socket-errors.ts";
 import { checkPlaintextPeer, dial, usesJoinKey, type DialTarget, type DialTls } from "./peer-tls.ts";
 import type { TrafficMeter } from "./traffic-meter.ts";
-import { PROVISIONAL_REJECTION, type Hello, type Lane, type TransportEvents } from "./transport.ts";
+import type { Hello, Lane, TransportEvents } from "./transport.ts";
 import { assert } from "../core/assert.ts";
 import type { PeerSendQueue } from "./send-queue.ts";
+import { isTlsRejection, otherProblem, type ConnectionProblem } from "./connection-problem.ts";
+import { parseHandshakeRejection } from "./handshake-rejection.ts";
 
 /**
  * Timeout for the first dial back to a peer that connected from an unexpected address. Short,
@@ -106,9 +108,9 @@ export class OutboundConnection {
   /** Whether nothing listened at the target of the last dial. */
   #wasRefused = false;
   /** Why either side rejected the other during the last dial. */
-  #rejection: string | undefined;
+  #rejection: ConnectionProblem | undefined;
   /** Why none of the peer's own addresses can be dialed. */
-  #resolveProblem: string | undefined;
+  #resolveProblem: ConnectionProblem | undefined;
   /** Whether preconnect() has dialed, and nothing has been sent since. */
   #isPreconnecting = false;
   #idleIntervals = 0;
@@ -288,7 +290,8 @@ export class OutboundConnection {
     this.#wasDialedByPeer = this.#isRejectionProvisional = this.#wasRefused = false;
     this.#rejection = undefined;
     const hosts = own.length > 0 ? [] : hostsOf(this.#endpoints);
-    const resolveProblem = hosts.map((host) => `cannot resolve ${host}: ${resolver.problem(host) ?? "no addresses"}`).join("; ");
+    const failures = hosts.map((host) => `cannot resolve ${host}: ${resolver.problem(host) ?? "no addresses"}`);
+    const resolveProblem = otherProblem(failures.join("; "));
     this.#resolveProblem = own.length > 0 ? undefined : resolveProblem;
     if (target === undefined) return this.#backOff(resolveProblem);
     this.#connect(target, isDialBack ? DIAL_BACK_TIMEOUT_MS : Number.POSITIVE_INFINITY, { isFallback: false });
@@ -309,7 +312,7 @@ export class OutboundConnection {
     if (this.#context.mayUsePlaintext() && !isFallback) socket.once("connect", () => (this.#mayFallBack = true));
     const connection: PeerConnection = new PeerConnection(socket, limits, {
       onFrame: (lane, body) => this.#onFrame(connection, lane, body),
-      onClosed: (reason) => this.#onClosed(connection, reason),
+      onClosed: (reason, cause) => this.#onClosed(connection, reason, cause),
     });
     this.#connection = connection;
     this.#timer = clock.setTimer(timeoutMs, () => connection.close(`handshake timed out after ${timeoutMs} ms`));
@@ -343,10 +346,10 @@ export class OutboundConnection {
     if (isReturnPath && control?.kind === "ping") return connection.sendPong();
     switch (control?.kind) {
       case "rejection":
-        this.#rejection = `rejected by the peer: ${control.reason}`;
-        this.#isRejectionProvisional = control.reason.startsWith(PROVISIONAL_REJECTION);
+        this.#rejection = toRejectionProblem("the peer", control.reason);
+        this.#isRejectionProvisional = parseHandshakeRejection(control.reason).code === "retry";
         if (this.#isRejectionProvisional) this.#attempts -= 1;
-        connection.close(this.#rejection);
+        connection.close(this.#rejection.message);
         if (!this.#isGuessedTarget) this.#context.events.onRejected(this.#peer, control.reason);
         return;
       case "hello":
@@ -384,7 +387,7 @@ export class OutboundConnection {
     // The handshake callback may have changed the peers.
     if (this.#connection !== connection || this.#state !== "dialing") return;
     if (rejection !== undefined) {
-      this.#rejection = `rejected by this member: ${rejection}`;
+      this.#rejection = toRejectionProblem("this member", rejection);
       // The handshake timer bounds the wait for the peer.
       connection.finish(encodeRejection(rejection));
       return;
@@ -412,7 +415,7 @@ export class OutboundConnection {
     return rejection ?? checkProtocol(this.#context.hello(), hello) ?? this.#context.events.admit(hello);
   }
 
-  #onClosed(connection: PeerConnection, reason: string): void {
+  #onClosed(connection: PeerConnection, reason: string, cause: CloseCause): void {
     if (this.#connection !== connection) return;
     this.#connection = undefined;
     this.#timer?.cancel();
@@ -428,14 +431,15 @@ export class OutboundConnection {
       const wasTlsHandshake = !wasUp && !this.#usesPlaintext && this.#context.tls() !== undefined;
       // The peer may be restarting with TLS required, and would log a plaintext attempt.
       this.#usesPlaintext = false;
-      this.#backOff(explainClosed(reason, { isTlsHandshake: wasTlsHandshake, hasJoinKey: usesJoinKey(this.#context.tls()) }));
+      const hasJoinKey = usesJoinKey(this.#context.tls());
+      this.#backOff(explainClosed(reason, cause, { isTlsHandshake: wasTlsHandshake, hasJoinKey }));
       if (!wasUp && isSameTarget(this.#target!, this.#connectedTarget))
         this.#events?.onRedialFailed?.(this.#peer, this.#wasRefused);
     }
     if (wasUp) this.#events?.onDown(this.#peer, reason);
   }
 
-  #backOff(reason: string): void {
+  #backOff(reason: ConnectionProblem): void {
     const { clock, limits, random, resolver } = this.#context;
     for (const host of hostsOf(this.#endpoints)) resolver.refresh(host);
     this.#state = this.#isPreconnecting ? "idle" : "waiting";
@@ -473,8 +477,14 @@ export function toDialTargets(resolver: PeerResolver, endpoints: readonly Member
 }
 
 /** Returns whether a dial may have failed because something other than the peer listens at the target. */
-function isFromOtherProcess(reason: string): boolean {
-  return isHandshakeRejection(reason) || Object.values(OTHER_PROCESS_REJECTIONS).some((start) => reason.includes(`: ${start}`));
+function isFromOtherProcess({ code }: ConnectionProblem): boolean {
+  return code === "otherProcess" || isTlsRejection(code);
+}
+
+function toRejectionProblem(side: "the peer" | "this member", reason: string): ConnectionProblem {
+  const { code } = parseHandshakeRejection(reason);
+  const isOtherProcess = code === "cluster" || code === "otherMember" || code === "sameId";
+  return { code: isOtherProcess ? "otherProcess" : "other", message: `rejected by ${side}: ${reason}` };
 }
 
 function isSameTarget(target: DialTarget, other: DialTarget | undefined): boolean {

@@ -11,7 +11,7 @@ import { encodeFrame, PeerFrameReader, type FrameLane } from "./frame.ts";
 import { PING_BODY, PONG_BODY } from "./control-frames.ts";
 import { type TransportLimits, PEER_TCP_KEEP_ALIVE_MS } from "./limits.ts";
 import { PeerSendQueue } from "./send-queue.ts";
-import { CLOSED_BY_PEER, describeSocketError } from "./socket-errors.ts";
+import { CLOSED_BY_PEER, describeSocketError, type CloseCause } from "./socket-errors.ts";
 import type { TrafficMeter } from "./traffic-meter.ts";
 import { assert } from "../core/assert.ts";
 
@@ -19,7 +19,7 @@ export interface PeerConnectionEvents {
   /** Called for each frame, including control frames, until the connection is closed. */
   onFrame(lane: FrameLane, body: Uint8Array): void;
   /** Called exactly once, whatever the cause, including close(). */
-  onClosed(reason: string): void;
+  onClosed(reason: string, cause: CloseCause): void;
 }
 
 export class PeerConnection {
@@ -32,7 +32,7 @@ export class PeerConnection {
   #meter: TrafficMeter | undefined;
   #closed = false;
   #isFinished = false;
-  #error: string | undefined;
+  #error: NodeJS.ErrnoException | undefined;
   #beatsSilent = 0;
   #beatsStalled = 0;
   #lastWritesCompleted = 0;
@@ -47,9 +47,9 @@ export class PeerConnection {
     socket.setKeepAlive(true, PEER_TCP_KEEP_ALIVE_MS);
     socket.on("data", this.#onData);
     socket.on("error", (error: NodeJS.ErrnoException) => {
-      this.#error = describeSocketError(error);
+      this.#error = error;
     });
-    socket.on("end", () => this.close(CLOSED_BY_PEER));
+    socket.on("end", () => this.close(CLOSED_BY_PEER, "end"));
     socket.on("close", () => this.close("connection lost"));
   }
 
@@ -81,7 +81,7 @@ export class PeerConnection {
   }
 
   /** Closes the connection, and calls `onWritten` for every queued frame. */
-  close(reason: string): void {
+  close(reason: string, cause?: CloseCause): void {
     if (this.#closed) return;
     this.#closed = true;
     this.#reader.stop();
@@ -90,7 +90,7 @@ export class PeerConnection {
     this.#socket.destroy();
     this.#meter?.remove(this.#socket);
     this.queue.close();
-    this.#events.onClosed(this.#error ?? reason);
+    this.#events.onClosed(this.#error === undefined ? reason : describeSocketError(this.#error), this.#error ?? cause);
   }
 
   /**

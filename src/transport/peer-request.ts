@@ -3,15 +3,15 @@
  * has no peer connections yet. The member responds immediately and closes the connection.
  */
 import type { Socket } from "node:net";
-import { EngineError } from "../errors.ts";
 import { hostsOf, type MemberEndpoint } from "../host/network/address.ts";
 import { PeerConnection } from "./peer-connection.ts";
 import { decodeControl, encodeControlRequest } from "./control-frames.ts";
 import { toDialTargets, type PeerContext } from "./outbound-connection.ts";
 import { dial, usesJoinKey, type DialTarget, type DialTls } from "./peer-tls.ts";
-import { explainClosed, isJoinKeyMismatch } from "./socket-errors.ts";
+import { explainClosed } from "./socket-errors.ts";
 import { ADDRESS_PROBES_MAX } from "./limits.ts";
 import { probeAlternatives } from "./happy-eyeballs.ts";
+import { PeerRequestError, problemOf } from "./connection-problem.ts";
 
 /**
  * Maximum size of a response to a bootstrap or join request. It may list 64 members, each with a
@@ -21,7 +21,7 @@ const PEER_RESPONSE_BYTES_MAX = 1 << 20;
 
 export type RequestContext = Pick<PeerContext, "clock" | "random" | "limits" | "resolver" | "tls" | "mayUsePlaintext">;
 
-/** Resolves with the response. Rejects with UNAVAILABLE if none arrives in time. */
+/** Resolves with the response. Rejects with a PeerRequestError if none arrives in time. */
 export function sendPeerRequest(
   context: RequestContext,
   endpoints: readonly MemberEndpoint[],
@@ -30,7 +30,8 @@ export function sendPeerRequest(
   const { random, resolver } = context;
   const targets = toDialTargets(resolver, endpoints);
   const hosts = hostsOf(endpoints);
-  if (targets.length === 0) return Promise.reject(unavailable(`${hosts.join(", ")} has not been resolved yet`));
+  if (targets.length === 0)
+    return Promise.reject(new PeerRequestError({ code: "unresolved", message: `${hosts.join(", ")} has not been resolved yet` }));
   // Start at a random address, because the requester retries.
   const first = random.uint32() % targets.length;
   const send = (target: DialTarget, others: readonly DialTarget[]): Promise<Uint8Array> =>
@@ -66,9 +67,9 @@ export function sendToTarget(context: RequestContext, destination: Destination, 
   const tls = context.tls();
   const response = sendOnce(context, { ...destination, tls }, request);
   if (!context.mayUsePlaintext()) return response;
-  return response.catch((tlsError: EngineError) =>
-    sendOnce(context, { ...destination, tls: undefined }, request).catch((error: EngineError) => {
-      throw isJoinKeyMismatch(tlsError.message) ? tlsError : error;
+  return response.catch((tlsError: unknown) =>
+    sendOnce(context, { ...destination, tls: undefined }, request).catch((error: unknown) => {
+      throw problemOf(tlsError).code === "joinKey" ? tlsError : error;
     }),
   );
 }
@@ -91,16 +92,13 @@ function sendOnce(
         if (control?.kind === "response") resolve(control.bytes);
         connection.close("the peer sent no response");
       },
-      onClosed: (reason) => {
+      onClosed: (reason, cause) => {
         timer.cancel();
         for (const host of hosts) resolver.refresh(host);
+        const problem = explainClosed(reason, cause, { isTlsHandshake: tls !== undefined, hasJoinKey: usesJoinKey(tls) });
         // Rejecting has no effect if a response has arrived.
-        reject(unavailable(explainClosed(reason, { isTlsHandshake: tls !== undefined, hasJoinKey: usesJoinKey(tls) })));
+        reject(new PeerRequestError(problem));
       },
     });
   });
-}
-
-function unavailable(reason: string): EngineError {
-  return new EngineError("UNAVAILABLE", reason, { reason: "noEndpoint" });
 }

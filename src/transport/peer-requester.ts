@@ -33,7 +33,7 @@ export class PeerRequester {
     };
   }
 
-  /** Rejects with UNAVAILABLE, also until a host name has been resolved. */
+  /** Rejects with a PeerRequestError, also until a host name has been resolved. */
   send(address: string, request: Uint8Array): Promise<Uint8Array> {
     return sendPeerRequest(this.#context, this.#resolve(address), request);
   }

@@ -1,15 +1,11 @@
 /** Human-readable explanations of why a peer connection failed or broke. */
 import { RUNTIME } from "../host/node-runtime.ts";
 import type { MemberId } from "../core/raft/configuration.ts";
+import { otherProblem, type ConnectionProblem } from "./connection-problem.ts";
+import { formatHandshakeRejection } from "./handshake-rejection.ts";
 
 /** Reported when the peer gives no reason. */
 export const CLOSED_BY_PEER = "the peer closed the connection";
-/** Rejections have no code on the wire. These beginnings identify those from a process that is not the dialed peer. */
-export const OTHER_PROCESS_REJECTIONS = {
-  member: "found member ",
-  self: "a process with the same member ID ",
-  cluster: "cluster:",
-} as const;
 const UNTRUSTED_CA = "the peer's certificate is not signed by a trusted CA";
 const MISSING_JOIN_KEY = "the peer rejected the TLS handshake: it may require a join key that this member lacks";
 export const JOIN_KEY_MISMATCH = "check that both have the same join key, or without one, the same user and home directory";
@@ -51,36 +47,43 @@ export function describeSocketError(error: NodeJS.ErrnoException & { readonly ho
   return problem === undefined ? `${code}: ${message}` : `${problem} (${code})`;
 }
 
+/** The runtime's error, "end" if the peer has closed the connection in order, or undefined if this side has closed it. */
+export type CloseCause = NodeJS.ErrnoException | "end" | undefined;
+
 /**
- * Adds a hint to the reason why a connection closed during its handshake. With TLS, a side that
+ * Classifies why a connection closed, and adds a hint if that was during its handshake. With TLS, a side that
  * rejects a certificate often closes silently.
  */
 export function explainClosed(
   reason: string,
+  cause: CloseCause,
   { isTlsHandshake, hasJoinKey }: { readonly isTlsHandshake: boolean; readonly hasJoinKey: boolean },
-): string {
-  if (isTlsHandshake && hasJoinKey && TLS_REJECTION.test(reason)) return `${reason}: ${explainJoinKeyRejection(reason)}`;
-  return isTlsHandshake && reason.startsWith(CLOSED_BY_PEER) ? `${reason}: ${CERTIFICATE_REJECTED}` : reason;
+): ConnectionProblem {
+  if (cause === undefined) return otherProblem(reason);
+  if (cause === "end" || cause.code === "ECONNRESET" || cause.code === "EPIPE")
+    return isTlsHandshake ? { code: "tls", message: `${reason}: ${CERTIFICATE_REJECTED}` } : { code: "closed", message: reason };
+  // Not every runtime puts the alert in the code.
+  const runtimeText = `${cause.code} ${cause.message}`;
+  const isRejection = TLS_REJECTION.test(runtimeText);
+  if (!isRejection && !runtimeText.includes("ERR_SSL_")) return otherProblem(reason);
+  if (!isRejection || !isTlsHandshake || !hasJoinKey) return { code: "tls", message: reason };
+  const peer = describeOtherCredentials(runtimeText);
+  return peer === undefined
+    ? { code: "joinKey", message: `${reason}: ${JOIN_KEY_MISMATCH}` }
+    : { code: "tls", message: `${reason}: ${peer}; ${RUNTIME_MISMATCH}` };
 }
 
-/** With a join key, a listener on Node.js has no certificate, and one on Bun or Deno always presents one. */
-function explainJoinKeyRejection(reason: string): string {
-  if (RUNTIME !== "Node.js")
-    return /HANDSHAKE_?FAILURE/i.test(reason) ? `the peer runs on Node.js; ${RUNTIME_MISMATCH}` : JOIN_KEY_MISMATCH;
-  return reason.includes("ALERT")
-    ? JOIN_KEY_MISMATCH
-    : `the peer either has certificates instead of a join key, or runs on Bun or Deno; ${RUNTIME_MISMATCH}`;
-}
-
-export function isJoinKeyMismatch(problem: string): boolean {
-  return problem.includes(JOIN_KEY_MISMATCH);
-}
-
-/** Returns whether a result of explainClosed() means that the peer is running, but that one side does not accept the other. */
-export function isHandshakeRejection(problem: string): boolean {
-  return TLS_REJECTION.test(problem) || problem.includes("ERR_SSL_") || problem.includes(CERTIFICATE_REJECTED);
+/**
+ * Returns undefined if the peer merely has another join key. With a join key, a listener on Node.js has no certificate, and one
+ * on Bun or Deno always presents one.
+ */
+function describeOtherCredentials(runtimeText: string): string | undefined {
+  if (RUNTIME !== "Node.js") return /HANDSHAKE_?FAILURE/i.test(runtimeText) ? "the peer runs on Node.js" : undefined;
+  return runtimeText.includes("ALERT")
+    ? undefined
+    : "the peer either has certificates instead of a join key, or runs on Bun or Deno";
 }
 
 export function wrongMemberRejection(found: { readonly memberId: MemberId; readonly name: string }, dialed: MemberId): string {
-  return `${OTHER_PROCESS_REJECTIONS.member}${found.memberId} (${found.name}) at the address of member ${dialed}`;
+  return formatHandshakeRejection("otherMember", `${found.memberId} (${found.name}) at the address of member ${dialed}`);
 }

@@ -6,6 +6,7 @@
 import type { LatencyCounts } from "../core/latency-histogram.ts";
 import type { MemberId } from "../core/raft/configuration.ts";
 import type { TlsConfig } from "./peer-tls.ts";
+import type { ConnectionProblem } from "./connection-problem.ts";
 
 /** The handshake that each side sends before anything else. */
 export interface Hello {
@@ -24,9 +25,6 @@ export interface Hello {
   /** How long the member rejects votes after hearing from a leader. Leader leases depend on it. */
   readonly electionTimeoutMs: number;
 }
-
-/** Starts a rejection that will soon be reconsidered, so the peer redials without the usual backoff. */
-export const PROVISIONAL_REJECTION = "retry: ";
 
 /** A member to stay connected to. */
 export interface PeerAddress {
@@ -94,7 +92,7 @@ export interface TransportEvents {
   /** Called when the peer has responded to a ping on the connection that this member dialed. */
   onPong?(peer: MemberId): void;
   /** Called with the reason whenever a connection to the peer fails or breaks. */
-  onProblem?(peer: MemberId, problem: string): void;
+  onProblem?(peer: MemberId, problem: ConnectionProblem): void;
   /** Called when the peer rejects this member's handshake. */
   onRejected(peer: MemberId, reason: string): void;
   onRejectedConnection?(connection: RejectedConnection): void;
@@ -120,7 +118,7 @@ export interface Transport {
   flush(): void;
   /**
    * Sends a request to a member at "host:port" to which there is no peer connection. Resolves with
-   * the response, or rejects with UNAVAILABLE if there is none.
+   * the response, or rejects with a PeerRequestError if there is none.
    */
   sendRequest?(address: string, request: Uint8Array): Promise<Uint8Array>;
   /** Opens the snapshot lane's connection in advance, which saves two round trips. Absent if the lane has no connection. */

@@ -3,7 +3,7 @@ import assert from "node:assert/strict";
 import { readdirSync } from "node:fs";
 import path from "node:path";
 import { test } from "node:test";
-import { WARNING_PHRASES } from "../../src/protocol/warning-kinds.ts";
+import { WARNING_PREFIXES } from "../../src/protocol/warning-codes.ts";
 import { readText, repoPath } from "../support/paths.ts";
 
 const COMMENT_LINE = /^ *(?:\/\/|\/?\*).*/gm;
@@ -42,7 +42,7 @@ test("a reworded message is not found", () => {
 
 test("the troubleshooting page quotes every status warning that the doctor reports", () => {
   assert.deepEqual(
-    Object.values(WARNING_PHRASES).filter((phrase) => !quotes.includes(phrase)),
+    Object.values(WARNING_PREFIXES).filter((prefix) => !quotes.includes(prefix)),
     [],
   );
 });

@@ -220,7 +220,7 @@ test("a replica with the wrong join key is rejected", async (context) => {
   const { ports, open } = await createDeployment(context);
   await open(0);
   const opening = open(1, { peer: { listen: `127.0.0.1:${ports[1]}`, joinKey: "w".repeat(32) } });
-  await assert.rejects(opening, { code: "UNAUTHENTICATED", message: /do not accept peer\.joinKey.*same join key/ });
+  await assert.rejects(opening, { code: "UNAUTHENTICATED", message: /do not accept the join key.*same join key/ });
 });
 
 test("a replica without a join key is told that it may need one", async (context) => {

@@ -40,6 +40,7 @@ import { delayPort } from "../../src/testing/simulated/sim-cluster.ts";
 import { FaultyDisk } from "../../src/testing/test/faulty-disk.ts";
 import { FaultyNetwork } from "../../src/testing/test/faulty-network.ts";
 import { FaultyMachine, FaultyProcess } from "../../src/testing/test/faulty-process.ts";
+import { otherProblem, PeerRequestError, type ConnectionProblem } from "../../src/transport/connection-problem.ts";
 
 export interface DeploymentOptions {
   readonly seed: number;
@@ -131,7 +132,7 @@ export class SimDeployment {
     this.replicas.filter(({ process }) => this.random.chance(process.alive ? 0.7 : 0.1)).map(({ name }) => name);
   ignoresConditions = false;
   /** While this is set, every request to a peer fails with it. */
-  requestProblem: string | undefined;
+  requestProblem: ConnectionProblem | undefined;
   /** Drops requests to join, and delivers all others. */
   dropsJoinRequests = false;
   /** Replicas whose peer port is behind a firewall. Their own connections work. */
@@ -381,7 +382,7 @@ export class SimDeployment {
       );
     const sendVia = (send: NonNullable<Transport["sendRequest"]>, address: string, request: Uint8Array): Promise<Uint8Array> =>
       this.requestProblem !== undefined || (this.dropsJoinRequests && decodeJoinRequest(request) !== undefined)
-        ? Promise.reject(new Error(this.requestProblem))
+        ? Promise.reject(new PeerRequestError(this.requestProblem ?? otherProblem("")))
         : send(
             address.replace(DNS_NAME, () => random.shuffle(this.resolve(replica))[0] ?? "nowhere"),
             request,

@@ -630,7 +630,8 @@ export const SCENARIOS: Readonly<Record<string, (seed: number) => Promise<void>>
   "a replica whose handshake is rejected is not advised to start another cluster": async (seed) => {
     for (const options of [withBucket(seed), { seed, discovery: "dns", hasBackup: false } as const]) {
       const deployment = await deploy(1, options);
-      deployment.requestProblem = explainClosed("ERR_SSL_TLSV1_ALERT_UNKNOWN_CA", { isTlsHandshake: true, hasJoinKey: false });
+      const alert = Object.assign(new Error(), { code: "ERR_SSL_TLSV1_ALERT_UNKNOWN_CA" });
+      deployment.requestProblem = explainClosed(alert.code, alert, { isTlsHandshake: true, hasJoinKey: false });
       const added = deployment.start();
       await expectWaiting(deployment, [added], /waiting for a cluster a peer is running.*UNKNOWN_CA/);
       assert.doesNotMatch(added.logs.join("\n"), /abandonCluster|d-engine bootstrap/, "harmful advice");

@@ -229,7 +229,7 @@ export const SCENARIOS: Scenarios = {
 
   "a replica that cannot reach a healthy cluster does not replace it": async (seed) => {
     const deployment = await deploy(1, withDefaults(seed));
-    deployment.requestProblem = "connection timed out";
+    deployment.requestProblem = { code: "other", message: "connection timed out" };
     await expectWaiting(deployment, [deployment.start()], /is running with a quorum/);
     assert.equal(deployment.claims.length, 1);
   },

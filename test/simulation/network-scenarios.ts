@@ -245,10 +245,11 @@ const WAITS: Scenarios = {
 
   "a wrong join key is rejected, unless the address may be stale and the cluster may be replaced": async (seed) => {
     const deployment = await deploy(1, lightLoad(seed));
-    deployment.requestProblem = explainClosed("ERR_SSL_TLSV1_ALERT_DECRYPT_ERROR", { isTlsHandshake: true, hasJoinKey: true });
+    const alert = Object.assign(new Error(), { code: "ERR_SSL_TLSV1_ALERT_DECRYPT_ERROR" });
+    deployment.requestProblem = explainClosed(alert.code, alert, { isTlsHandshake: true, hasJoinKey: true });
     const replica = deployment.start();
     await deployment.until("it is rejected", () => replica.openError !== undefined, 1_500);
-    assert.match(replica.openError!.message, /do not accept peer\.joinKey/);
+    assert.match(replica.openError!.message, /do not accept the join key/);
     deployment.crash(deployment.leader);
     const successor = deployment.start({ abandonCluster: deployment.clusters[0] });
     await deployment.until("the cluster is replaced", () => successor.engine !== undefined);

@@ -54,3 +54,6 @@ export function checkListingSize(url: string, count: number): void {
   const message = `${url} has more than ${BACKUP_OBJECTS_MAX} objects; delete old timelines`;
   throw overLimitError(message, "backupObjects", BACKUP_OBJECTS_MAX, 0);
 }
+
+/** The cause of a denial that a new token or a corrected clock ends. */
+export class ExpiredRequestError extends Error {}

@@ -13,7 +13,7 @@ import { raceTimer, dateOf, withUnrefTimers, type Clock } from "../../host/time/
 import type { ProxyVariables } from "../../host/network/node-proxy.ts";
 import { BACKUP_OBJECT_BYTES_MAX, S3_CONDITIONS_RECHECK_MS, S3_CREDENTIALS_REFRESH_MS } from "../limits.ts";
 import { isS3Region, type S3Credentials } from "../options.ts";
-import { checkListingSize, type Bucket, type ListedObject } from "./bucket.ts";
+import { ExpiredRequestError, checkListingSize, type Bucket, type ListedObject } from "./bucket.ts";
 import { S3Connections } from "./s3-connections.ts";
 
 /** A request fails once it has made no progress for this long. There is no limit on a slow one that progresses. */
@@ -365,7 +365,10 @@ export class S3Bucket implements Bucket {
     if (isDenial(response)) {
       const access = request.method === "PUT" || request.method === "DELETE" ? "write" : "read";
       const advice = `check the credentials and their permissions${DENIAL_ADVICE[request.method] ?? ""}`;
-      return new EngineError("PERMISSION_DENIED", `${message}; ${advice}`, { access, target: this.url });
+      const options = /Expired|TokenRefreshRequired|TimeTooSkewed/.test(code ?? "")
+        ? { cause: new ExpiredRequestError(code) }
+        : {};
+      return new EngineError("PERMISSION_DENIED", `${message}; ${advice}`, { access, target: this.url }, options);
     }
     if (status === 404)
       return new EngineError("NOT_FOUND", `${message}; create the bucket first`, { resource: "backup", id: this.url });

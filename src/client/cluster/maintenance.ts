@@ -64,7 +64,7 @@ export class LocalMaintenance implements Maintenance {
       durable,
       alarms: collectAlarms(this.#status.node, inspection),
       peerProblems,
-      warnings: collectWarnings(this.#status.node, inspection),
+      warnings: collectWarnings(this.#status.node, inspection).map(({ message }) => message),
       featureLevels: inspection.featureLevels,
       ...(inspection.backup === undefined ? {} : { backup: withDates<BackupStatus>(inspection.backup) }),
       certificates: withDates<Status["certificates"]>(inspection.certificates),

@@ -163,7 +163,7 @@ test("a change that risks quorum loss is rejected and has no effect", async (con
   await c.close();
   await until(() => a.leader() !== undefined && b.leader() !== undefined && a.leader()!.id !== c.memberId);
   await setTimeout(600);
-  const rejected = { code: "REJECTED", details: { reason: "only 1 of the 2 resulting voters are reachable" } };
+  const rejected = { code: "REJECTED", details: { kind: "noQuorum", reason: "only 1 of the 2 resulting voters are reachable" } };
   const problem = `c at ${addresses.c}: connection refused (ECONNREFUSED)`;
   await until(async () => (await a.maintenance.status()).peerProblems[0] === problem);
   assert.deepEqual(a.health(), { live: true, ready: true, reasons: [problem] });
@@ -342,7 +342,10 @@ test("an added member is claimed by the first node to join from its address, and
     { id: "", name: "", peerAddress, clientAddresses: [], role: "learner", promotable: true, isAlive: false, isLeader: false },
   );
   assert.deepEqual(await first.cluster.add({ peerAddress }), added, "the call is idempotent");
-  const taken = { code: "REJECTED", details: { reason: `member ${added.id} already exists at ${peerAddress}` } };
+  const taken = {
+    code: "REJECTED",
+    details: { kind: "addressInUse", reason: `member ${added.id} already exists at ${peerAddress}` },
+  };
   await assert.rejects(first.cluster.add({ peerAddress, role: "learner" }), taken);
   await assert.rejects(first.cluster.add({ peerAddress: `127.0.0.1:${p1}` }), { code: "REJECTED" });
   await assert.rejects(first.cluster.promote(added.id), { code: "REJECTED" });
@@ -389,7 +392,7 @@ test("a member that moves announces its new address, and an operator can also up
 
   await assert.rejects(a.cluster.updateAddress(b.memberId, `127.0.0.1:${ports[4]},127.0.0.1:1`), {
     code: "REJECTED",
-    details: { reason: `member c already exists at 127.0.0.1:${ports[4]}` },
+    details: { kind: "addressInUse", reason: `member c already exists at 127.0.0.1:${ports[4]}` },
   });
   await assert.rejects(a.cluster.updateAddress(b.memberId, "nowhere"), { code: "INVALID_ARGUMENT" });
   // The member has not moved there yet, and must remain reachable until it does.

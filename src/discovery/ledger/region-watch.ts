@@ -115,7 +115,7 @@ export class RegionWatch {
     if (this.#node !== undefined) this.reportTo(this.#node);
     if (regions.length === 0) return;
     const { log, bucket } = this.#options;
-    const message = describeUnsafeRegions(regions);
+    const { message } = describeUnsafeRegions(regions);
     logOrWarn(log, { level: "warn", message, fields: { bucket: bucket.url } }, message);
   }
 }

@@ -5,7 +5,9 @@ import { isOnVolume } from "../../host/files/node-volume.ts";
 import { findUnsafeSettings } from "./unsafe-settings.ts";
 
 const find = (env: Record<string, string>, { hasBackup = true, hasVolume = false } = {}): string =>
-  findUnsafeSettings(detectHostingPlatform(env)!, { hasBackup, hasVolume }).join("\n");
+  findUnsafeSettings(detectHostingPlatform(env)!, { hasBackup, hasVolume })
+    .map(({ message }) => message)
+    .join("\n");
 
 test("a platform that kills at once gets a warning, unless the replica has a volume", () => {
   const railway = { RAILWAY_REPLICA_ID: "1" };

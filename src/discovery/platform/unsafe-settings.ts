@@ -1,6 +1,6 @@
 /** Finds the settings of a hosting platform under which a routine stop loses the cluster. */
 import { describeMissingNetwork, type HostingPlatform } from "../../host/hosting-platform.ts";
-import { WARNING_PHRASES } from "../../protocol/warning-kinds.ts";
+import { createWarning, type StatusWarning } from "../../protocol/warning-codes.ts";
 
 /** A replica needs a few round trips to its peer and to the bucket to leave or seal. A shorter grace period gets a warning. */
 const DISCOVERY_GRACE_MS_MIN = 3_000;
@@ -9,7 +9,7 @@ const DISCOVERY_GRACE_MS_MIN = 3_000;
 export function findUnsafeSettings(
   platform: HostingPlatform,
   { hasBackup, hasVolume }: { readonly hasBackup: boolean; readonly hasVolume: boolean },
-): readonly string[] {
+): readonly StatusWarning[] {
   const { name, graceMs, network } = platform;
   const warnings = network === "none" ? [describeMissingNetwork(platform)] : [];
   // Only Railway has so short a grace period.
@@ -23,5 +23,5 @@ export function findUnsafeSettings(
       `${name} discards this replica's disk, so the data ends with the last replica. ` +
         `Set \`backup\` (D_ENGINE_BACKUP_URL), or put \`dataDir\` on a volume`,
     );
-  return warnings.map((warning) => `${WARNING_PHRASES.unsafeSetting}: ${warning}`);
+  return warnings.map((warning) => createWarning("unsafeSetting", `: ${warning}`));
 }

@@ -7,15 +7,15 @@ import { readTimelines } from "../../backup/timeline.ts";
 import { withoutSocketPaths, type Generation, type Ledger } from "../ledger/ledger.ts";
 import { LEADER_SILENCE_MS } from "../limits.ts";
 import { checkBackupOwner } from "./backup-owner.ts";
-import { isKeyMismatch, otherDeploymentError } from "./operator-advice.ts";
+import { isKeyMismatch, JoinKeyError, otherDeploymentError } from "./operator-advice.ts";
 import { withPeerCredentials } from "../../engine/certificates/peer-credentials.ts";
-import { EngineError, messageOf } from "../../errors.ts";
+import { EngineError } from "../../errors.ts";
 import type { Clock } from "../../host/time/clock.ts";
 import type { Random } from "../../host/random.ts";
 import type { NodeOptions } from "../../node/context/node-options.ts";
 import { leaderQuery } from "../../node/frames/join-frames.ts";
 import { PeerRequester } from "../../transport/peer-requester.ts";
-import { isJoinKeyMismatch } from "../../transport/socket-errors.ts";
+import { problemOf, type ConnectionProblem } from "../../transport/connection-problem.ts";
 
 /** A first request to a host name only starts its resolution. */
 const RESOLVE_WAIT_MS = 500;
@@ -55,19 +55,17 @@ async function checkJoinKey({ ledger, node, clock, random }: KeyCheck, { cluster
   const addresses = (published.length > 0 ? published : [address]).flatMap(withoutSocketPaths);
   const { peer, searchDomains } = await withPeerCredentials(node);
   const requester = new PeerRequester({ tls: peer!.tls, searchDomains, clock, random });
-  const ask = (to: string): Promise<string> => requester.send(to, leaderQuery.encode(clusterId)).then(() => "", messageOf);
-  const findProblem = async (to: string): Promise<string> => {
+  const ask = (to: string): Promise<ConnectionProblem | undefined> =>
+    requester.send(to, leaderQuery.encode(clusterId)).then(() => undefined, problemOf);
+  const findProblem = async (to: string): Promise<ConnectionProblem | undefined> => {
     const problem = await ask(to);
-    if (!problem.includes("not been resolved")) return problem;
+    if (problem?.code !== "unresolved") return problem;
     await new Promise<void>((resolve) => clock.setTimer(RESOLVE_WAIT_MS, resolve));
     return await ask(to);
   };
   const problems = await Promise.all(addresses.map(findProblem)).finally(() => requester.close());
-  const [reason] = problems;
-  if (reason === undefined || !problems.every(isJoinKeyMismatch)) return;
-  throw new EngineError("UNAUTHENTICATED", `the replicas of cluster ${clusterId} do not accept the join key: ${reason}`, {
-    reason,
-  });
+  if (problems.length > 0 && problems.every((problem) => problem?.code === "joinKey"))
+    throw new JoinKeyError(clusterId, problems[0]!.message);
 }
 
 async function checkEncryptionKey({ backup, clock, random }: KeyCheck, { clusterId }: Generation): Promise<void> {

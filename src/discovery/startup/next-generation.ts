@@ -66,7 +66,7 @@ export class NextGeneration {
         : "continuing from the backup of a cluster that has vanished, without loss";
       host.log({ level: "info", message, fields });
     } else {
-      const message = describeRecovery(state.recovery);
+      const { message } = describeRecovery(state.recovery);
       host.log({ level: state.recovery.isAfterFailover === true ? "warn" : "error", message, fields }, message);
     }
     await directory.saveLedgerCluster(undefined, newest.clusterId);

@@ -35,7 +35,7 @@ function withHostingPlatform({ node, backup, discovery, settings }: ResolvedOpti
   if (platform === undefined || node.staysLearner) return node;
   const hasVolume = isOnVolume(node.directory!);
   const unsafeSettings = findUnsafeSettings(platform, { hasBackup: backup !== undefined, hasVolume });
-  for (const message of unsafeSettings) logOrWarn(settings.log, { level: "warn", message, fields: {} }, message);
+  for (const { message } of unsafeSettings) logOrWarn(settings.log, { level: "warn", message, fields: {} }, message);
   return { ...node, release: platform.release || undefined, unsafeSettings };
 }
 

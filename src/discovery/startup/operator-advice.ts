@@ -1,6 +1,5 @@
 /** The messages that say why a starting replica waits or fails because of the ledger, and what an operator can do about it. */
 import { EngineError } from "../../errors.ts";
-import { isJoinKeyMismatch } from "../../transport/socket-errors.ts";
 import { OWN_PREFIX_ADVICE, POSSIBLE_COPY_ADVICE } from "../../protocol/ledger-messages.ts";
 import { LEADER_SILENCE_MS } from "../limits.ts";
 import { expectedCluster, type FailureReason, type Observations, type WaitReason } from "./next-action.ts";
@@ -125,10 +124,17 @@ export function describePossibleCopy(ledgerUrl: string, clusterId: string): stri
   );
 }
 
+/** Every address of a cluster has rejected the join key. `reason` is the problem with one of them. */
+export class JoinKeyError extends EngineError<"UNAUTHENTICATED"> {
+  constructor(clusterId: string, reason: string) {
+    super("UNAUTHENTICATED", `the replicas of cluster ${clusterId} do not accept the join key: ${reason}`, { reason });
+  }
+}
+
 /** Returns whether an error says that the ledger's cluster has another join key or encryption key. */
 export function isKeyMismatch(error: unknown): error is EngineError {
   if (EngineError.is(error, "INVALID_ARGUMENT")) return error.details.argument === "encryptionKey";
-  return EngineError.is(error, "UNAUTHENTICATED") && isJoinKeyMismatch(error.message);
+  return error instanceof JoinKeyError;
 }
 
 /** Staging often runs on a copy of production's database. With production's keys, it would join that or run its jobs. */

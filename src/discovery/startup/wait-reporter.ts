@@ -11,8 +11,6 @@ import { abortedError } from "../../client/calls/client-context.ts";
 import { describeMissingNetwork } from "../../host/hosting-platform.ts";
 import { isDialOnly, type NodeOptions } from "../../node/context/node-options.ts";
 import type { NodeStatus } from "../../protocol/messages.ts";
-import { JOIN_REJECTION } from "../../protocol/peer-problems.ts";
-import { isHandshakeRejection, isJoinKeyMismatch, CLOSED_BY_PEER } from "../../transport/socket-errors.ts";
 import {
   DISCOVERY_LOG_INTERVAL_MS,
   DISCOVERY_POLL_MS_MAX,
@@ -21,6 +19,8 @@ import {
 } from "../limits.ts";
 import type { ResolvedDiscovery } from "../../engine/options/discovery-options.ts";
 import { Wait } from "./wait.ts";
+import { isTlsRejection, type ConnectionProblemCode } from "../../transport/connection-problem.ts";
+import { JoinKeyError } from "./operator-advice.ts";
 
 /** After this long, a starting replica warns of what keeps it waiting. With the next poll, that is within ten seconds. */
 const DISCOVERY_PATIENCE_MS = 7_000;
@@ -73,6 +73,10 @@ interface Cause {
   readonly minMs?: number;
   /** Whether every start passes through this state, so that it is not even logged before it becomes a warning. */
   readonly isRoutine?: boolean;
+}
+
+function findProblem(status: NodeStatus, matches: (code: ConnectionProblemCode) => boolean): string | undefined {
+  return status.peerProblems[status.peerProblemCodes?.findIndex(matches) ?? -1];
 }
 
 /** What the earlier statuses of a waiting node have shown. */
@@ -205,14 +209,13 @@ export class WaitReporter {
   /** Throws UNAUTHENTICATED if all addresses reject the join key. A single one may be stale, and lead to another deployment. */
   checkJoinKey({ status, join, cluster }: WaitingNode): void {
     const { abandonCluster, recoversAutomatically, dnsAddress } = this.#host.discovery;
-    const { clusterId, peerProblems } = status;
-    const reason = peerProblems.find(isJoinKeyMismatch);
+    const { clusterId, peerProblems, peerProblemCodes = [] } = status;
+    const reason = findProblem(status, (code) => code === "joinKey");
     if (reason === undefined || cluster === undefined || clusterId !== "" || peerProblems.length < join.length) return;
     const mayRecover = abandonCluster !== undefined || recoversAutomatically;
-    const isUnanimous = dnsAddress === undefined && peerProblems.every(isJoinKeyMismatch);
+    const isUnanimous = dnsAddress === undefined && peerProblemCodes.every((code) => code === "joinKey");
     if (!isUnanimous || (mayRecover && !this.#hasLeader(cluster))) return;
-    const message = `the replicas of cluster ${cluster.clusterId} do not accept peer.joinKey: ${reason}`;
-    throw new EngineError("UNAUTHENTICATED", message, { reason });
+    throw new JoinKeyError(cluster.clusterId, reason);
   }
 
   #hasLeader({ leaderAt }: ClusterEvidence): boolean {
@@ -227,7 +230,7 @@ export class WaitReporter {
       return { reason: "this member sealed its cluster, and must finish uploading the backup", patienceMs: LEADER_SILENCE_MS };
     if (status.leader !== undefined)
       return { reason: `catching up with the leader of ${name}`, patienceMs: DISCOVERY_LOG_INTERVAL_MS, isRoutine: true };
-    const problem = status.peerProblems.find(isHandshakeRejection);
+    const problem = findProblem(status, isTlsRejection);
     if (problem !== undefined) this.#rejection = { problem, at: now };
     // That peer is running, so advice to start another cluster would do harm. A DNS name may lead to a stale address next time.
     const copyAdvice = status.clusterId === "" ? cluster?.copyAdvice : undefined;
@@ -235,7 +238,7 @@ export class WaitReporter {
       const reason = copyAdvice ?? `a peer is running, but the TLS handshake with it fails: ${this.#rejection.problem}`;
       return { key: "handshake", reason };
     }
-    const rejection = status.peerProblems.find((each) => each.includes(JOIN_REJECTION));
+    const rejection = findProblem(status, (code) => code === "joinRejected");
     if (rejection !== undefined) return { key: "rejection", reason: rejection, isRoutine: true };
     const cause = this.#diagnoseNoLeader({ status, join, cluster }, name, history);
     return copyAdvice === undefined ? cause : { ...cause, reason: `${copyAdvice}. Otherwise, ${cause.reason}` };
@@ -251,7 +254,7 @@ export class WaitReporter {
     const problems = isOwn ? [`${join[0]}: that is this replica's own address`] : status.peerProblems;
     const details = problems.length === 0 ? "" : ` (${problems.join("; ")})`;
     // A listener that requires TLS closes a plaintext connection without a reason.
-    const mayLackKey = node.peer!.tls === undefined && problems.some((each) => each.includes(CLOSED_BY_PEER));
+    const mayLackKey = node.peer!.tls === undefined && !isOwn && status.peerProblemCodes?.includes("closed") === true;
     const advice = mayLackKey ? `${MISSING_KEY_ADVICE}. ${this.#networkAdvice}` : this.#networkAdvice;
     if (cluster === undefined && !hasJoined)
       return { key: "bootstrap", reason: (details && `${advice}${details}. So far, `) + this.#bootstrapAdvice };

@@ -1,6 +1,7 @@
 /** Decides which errors a starting replica waits out. */
 import { EngineError, messageOf } from "../../errors.ts";
 import { MissingCredentialsError } from "../../backup/buckets/bucket-environment.ts";
+import { ExpiredRequestError } from "../../backup/buckets/bucket.ts";
 
 /** Ends a step that cannot go on yet. Any other error ends the discovery. */
 export class Wait extends Error {
@@ -27,6 +28,6 @@ export function waitOnFailure<T>(request: Promise<T>): Promise<T> {
 /** Returns whether the bucket has rejected this replica's settings. An expired token or a failing provider may recover. */
 export function isBucketMisconfigured(error: unknown): boolean {
   if (EngineError.is(error, "UNAUTHENTICATED")) return error.cause instanceof MissingCredentialsError;
-  if (EngineError.is(error, "PERMISSION_DENIED")) return !/Expired|TokenRefreshRequired|TimeTooSkewed/.test(error.message);
+  if (EngineError.is(error, "PERMISSION_DENIED")) return !(error.cause instanceof ExpiredRequestError);
   return EngineError.is(error, "NOT_FOUND") || EngineError.is(error, "INVALID_ARGUMENT");
 }

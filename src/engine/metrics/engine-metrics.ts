@@ -150,7 +150,7 @@ function nodeMetrics(node: NodeInspection | undefined): string[] {
 
 /** Returns nothing unless the cluster has a continuous backup. */
 function backupMetrics(node: NodeInspection | undefined): string[] {
-  if (node?.backup === undefined && node?.backupWarning === undefined) return [];
+  if (node?.backup === undefined && node?.backupError === undefined) return [];
   const { backup, backupLagMs = 0 } = node;
   const { restorableRevision = 0, lastSuccessAtMs = 0 } = backup ?? {};
   const isFailing = backup === undefined || backup.error !== undefined;

@@ -4,6 +4,7 @@ import type { Consistency } from "../../protocol/messages.ts";
 import type { BackendSetting } from "../../storage/storage.ts";
 import type { PeerSecurity } from "../../transport/peer-tls.ts";
 import type { RetentionPolicy } from "./retention-policy.ts";
+import type { StatusWarning } from "../../protocol/warning-codes.ts";
 
 export interface PeerListener {
   /** If the member only dials, these are undefined and empty. */
@@ -47,7 +48,7 @@ export interface NodeOptions extends RetentionPolicy {
   readonly zone?: string | undefined;
   readonly release?: string | undefined;
   /** The platform's settings under which a routine stop loses the cluster. */
-  readonly unsafeSettings?: readonly string[] | undefined;
+  readonly unsafeSettings?: readonly StatusWarning[] | undefined;
   /** Whether a joining node takes only a vacant vote until it has served its probation. */
   readonly defersVote?: boolean | undefined;
   /** Whether a joining node remains a learner instead of becoming a voter. */

@@ -155,6 +155,7 @@ export class DiagnosticsCalls implements PendingCalls {
     const findings = status.role === "leader" ? state.diagnose(environment.clock.now()) : [];
     const { reservedBytes = 0 } = inspection;
     const isNew = ({ recordedAtMs }: { readonly recordedAtMs: number }): boolean => recordedAtMs > sinceMs;
+    const warnings = collectWarnings(status, inspection);
     return {
       version: VERSION,
       ...(environment.describeProcess?.() ?? { host: "", machineId: "", openFiles: undefined, maxOpenFiles: undefined }),
@@ -172,7 +173,8 @@ export class DiagnosticsCalls implements PendingCalls {
       diskBytes,
       ...(inspection.recordStore === undefined ? {} : { recordStore: inspection.recordStore }),
       alarms: collectAlarms(status, inspection),
-      warnings: collectWarnings(status, inspection),
+      warnings: warnings.map(({ message }) => message),
+      warningCodes: warnings.map(({ code }) => code),
       peerProblems: status.peerProblems,
       unresolvedNames: transport?.unresolvedNames?.() ?? [],
       certificates,

@@ -74,10 +74,17 @@ export function decodeChangeMember(frame: Uint8Array): ChangeMemberFrame | undef
   return action === undefined ? undefined : { bootId, request, change: { what: action, id } };
 }
 
-export const changeRejectedFrame: JsonFrame<ChangeCall & { readonly reason: string }> = jsonFrame(FRAME_CHANGE_REJECTED, {
+interface ChangeRejected extends ChangeCall {
+  readonly reason: string;
+  /** 1.0.0-rc.5 sends none, and a later version may send one that this version does not know. */
+  readonly kind: string | undefined;
+}
+
+export const changeRejectedFrame: JsonFrame<ChangeRejected> = jsonFrame(FRAME_CHANGE_REJECTED, {
   bootId: isCount,
   request: isCount,
   reason: (value): value is string => typeof value === "string" && value.length <= CHANGE_REJECTION_LENGTH_MAX,
+  kind: isAbsentOr((value): value is string => typeof value === "string"),
 });
 
 /** A member's response to a repair request, confirming that its data is correct. */

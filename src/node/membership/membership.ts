@@ -57,6 +57,7 @@ import { Autopilot } from "./changes/autopilot.ts";
 import { ElectionTimeoutRecord } from "./identity/election-timeout-record.ts";
 import { FailureDomains } from "./changes/failure-domains.ts";
 import { MembershipPolicy } from "./discovery/membership-policy.ts";
+import { parseHandshakeRejection } from "../../transport/handshake-rejection.ts";
 
 /** A run that may have a twin claims no tiebreaker for this long, unless it finds a leader. By then the twin has stopped. */
 const TWIN_CLAIM_DELAY_MS = 15_000;
@@ -264,8 +265,9 @@ export class Membership {
       },
       onProblem: (peer, problem) => this.peerProblems.onProblem(peer, problem),
       onRejected: (peer, reason) => {
-        const error = twins.checkRejection(reason);
-        if (error === undefined) this.#admission.onRejected(peer, reason);
+        const rejection = parseHandshakeRejection(reason);
+        const error = twins.checkRejection(rejection);
+        if (error === undefined) this.#admission.onRejected(peer, rejection);
         else this.#context.defer(() => this.#supersede(error));
       },
       onRejectedConnection: (caller) => this.peerProblems.onRejectedConnection(caller),

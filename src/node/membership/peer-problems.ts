@@ -10,6 +10,7 @@ import type { FromNode } from "../../protocol/messages.ts";
 import type { NodeContext } from "../context/node-context.ts";
 import { sortedInitialMembers } from "./identity/bootstrap-list.ts";
 import { withPeerProblems } from "../../protocol/peer-problems.ts";
+import type { ConnectionProblem, ConnectionProblemCode } from "../../transport/connection-problem.ts";
 
 /** A connection problem is logged only after this delay, so that short ones, such as a member restarting, are not. */
 const PEER_PROBLEM_LOG_DELAY_MS = 3_000;
@@ -20,7 +21,7 @@ const PEER_PROBLEMS_LOGGED_MAX = 4;
 export class PeerProblems {
   readonly #context: NodeContext;
   readonly #describeStoreWait: () => string | undefined;
-  readonly #problems = new Map<MemberId, string>();
+  readonly #problems = new Map<MemberId, ConnectionProblem>();
   /** What has been logged for each member since it was last connected. */
   readonly #logged = new Map<MemberId, Set<string>>();
   readonly #rejectionLogLimiter = new LogRateLimiter();
@@ -28,6 +29,8 @@ export class PeerProblems {
   #timer: Timer | undefined;
   /** One message per disconnected peer. Replaced with a new array on every change. */
   messages: readonly string[] = [];
+  /** The code of each message. */
+  codes: readonly ConnectionProblemCode[] = [];
 
   constructor(context: NodeContext, describeStoreWait: () => string | undefined) {
     this.#context = context;
@@ -40,11 +43,11 @@ export class PeerProblems {
   }
 
   problemWith(peer: MemberId): string | undefined {
-    return this.#problems.get(peer);
+    return this.#problems.get(peer)?.message;
   }
 
-  onProblem(peer: MemberId, problem: string): void {
-    if (this.#problems.get(peer) === problem) return;
+  onProblem(peer: MemberId, problem: ConnectionProblem): void {
+    if (this.problemWith(peer) === problem.message) return;
     this.#problems.set(peer, problem);
     const { clock } = this.#context.environment;
     this.#timer ??= clock.setTimer(PEER_PROBLEM_LOG_DELAY_MS, () => this.#logProblems());
@@ -52,7 +55,7 @@ export class PeerProblems {
   }
 
   /** Records why a join request led nowhere, or that it did not fail. The joiner logs that itself. */
-  onJoinAttempt(address: string, problem: string | undefined): void {
+  onJoinAttempt(address: string, problem: ConnectionProblem | undefined): void {
     if (problem === undefined) this.#problems.delete(address);
     else this.#problems.set(address, problem);
     this.refresh();
@@ -97,9 +100,13 @@ export class PeerProblems {
       this.#problems.delete(peer);
       this.#logged.delete(peer);
     }
-    const messages = [...this.#problems].map(([peer, problem]) => `${this.#describePeer(peer)}: ${problem}`).toSorted();
+    const codes = new Map(
+      Array.from(this.#problems, ([peer, { code, message }]) => [`${this.#describePeer(peer)}: ${message}`, code]),
+    );
+    const messages = [...codes.keys()].toSorted();
     if (messages.join("\n") === this.messages.join("\n")) return;
     this.messages = messages;
+    this.codes = messages.map((message) => codes.get(message)!);
     this.#context.wake();
   }
 
@@ -119,7 +126,7 @@ export class PeerProblems {
 
   #logProblems(): void {
     this.#timer = undefined;
-    for (const [peer, problem] of this.#problems) {
+    for (const [peer, { message: problem }] of this.#problems) {
       const logged = this.#logged.get(peer) ?? new Set();
       if (logged.has(problem) || logged.size >= PEER_PROBLEMS_LOGGED_MAX) continue;
       this.#logged.set(peer, logged.add(problem));

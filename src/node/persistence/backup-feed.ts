@@ -14,7 +14,6 @@ import type { PolledComponent } from "../context/node-component.ts";
 import type { NodeContext } from "../context/node-context.ts";
 import { decodeBackupReport, encodeBackupReport } from "../frames/backup-frames.ts";
 import type { EncodedBackupStatus } from "../../protocol/diagnostics-messages.ts";
-import { WARNING_PHRASES } from "../../protocol/warning-kinds.ts";
 import { ByteWriter } from "../../core/bytes.ts";
 
 /** The uploader reports every second. After this long without a report, no member is running the continuous backup. */
@@ -72,15 +71,13 @@ export class BackupFeed implements PolledComponent {
     return this.#reportedAt !== undefined && this.#context.environment.clock.now() > this.#reportedAt + BACKUP_REPORT_STALE_MS;
   }
 
-  /** Returns the last reported status, and a warning if this member expects reports but gets none. */
-  inspect(): { readonly backup?: EncodedBackupStatus; readonly backupWarning?: string } {
+  /** Returns the last reported status, and an error if this member expects reports but gets none. */
+  inspect(): { readonly backup?: EncodedBackupStatus; readonly backupError?: string } {
     const backup = this.#report?.status;
     if (!this.#isStale) return backup === undefined ? {} : { backup };
     if (!this.#hasUploader) return {};
     const error = "no member is uploading; the cluster needs a leader that has the backup settings";
-    return backup === undefined
-      ? { backupWarning: `${WARNING_PHRASES.backupFailing}: ${error}` }
-      : { backup: { ...backup, error } };
+    return backup === undefined ? { backupError: error } : { backup: { ...backup, error } };
   }
 
   /**

@@ -11,15 +11,15 @@ import type { ServiceHandlers } from "../grpc/handlers.ts";
 import type { MessageInit } from "../../wire/schema/messages.ts";
 import type { ServiceContext } from "../grpc/service-context.ts";
 import type { Caller } from "../../core/kv/auth/caller.ts";
-import { classifyMemberRejection, type MemberRejection } from "../../protocol/member-rejections.ts";
+import type { MemberRejectionKind } from "../../protocol/member-rejections.ts";
 
 /**
  * etcd reports this URL for a member started without peer URLs, and its clients expect every member
  * to have one.
  */
 const PEER_URL_DEFAULT = "http://localhost:2380";
-const MEMBERSHIP_ERRORS: Readonly<Record<MemberRejection, EtcdErrorName>> = {
-  notFound: "memberNotFound",
+const MEMBERSHIP_ERRORS: Readonly<Record<MemberRejectionKind, EtcdErrorName>> = {
+  memberNotFound: "memberNotFound",
   addressInUse: "peerUrlExists",
   notCaughtUp: "learnerNotReady",
   noQuorum: "unhealthy",
@@ -73,8 +73,8 @@ export async function requireMember(context: ServiceContext, id: string): Promis
 
 /** Rethrows a rejected membership change as etcd's error, if there is one. */
 export function throwMembershipError(error: unknown): never {
-  const rejection = EngineError.is(error, "REJECTED") ? classifyMemberRejection(error.details.reason) : undefined;
-  throw rejection === undefined ? error : etcdError(MEMBERSHIP_ERRORS[rejection]);
+  const kind = EngineError.is(error, "REJECTED") ? error.details.kind : undefined;
+  throw kind === undefined ? error : etcdError(MEMBERSHIP_ERRORS[kind]);
 }
 
 /**

@@ -11,19 +11,13 @@
  * waits behind earlier entries as it would in a socket buffer.
  */
 import { EngineError } from "../../errors.ts";
-import {
-  PROVISIONAL_REJECTION,
-  type Hello,
-  type Lane,
-  type PeerAddress,
-  type Transport,
-  type TransportEvents,
-} from "../../transport/transport.ts";
+import { type Hello, type Lane, type PeerAddress, type Transport, type TransportEvents } from "../../transport/transport.ts";
 import { DIAL_ONLY_BACKOFF_MS_MAX, TRANSPORT_LIMITS } from "../../transport/limits.ts";
 import { nextBackoff } from "../../host/time/backoff.ts";
 import type { SimProcess } from "./sim-process.ts";
 import type { SimRandom } from "./sim-random.ts";
 import type { SimScheduler } from "./sim-scheduler.ts";
+import { parseHandshakeRejection } from "../../transport/handshake-rejection.ts";
 
 /** As in the real transport: the backoff between dials, and the delay after a rejected handshake. */
 const SIM_REDIAL_MS_MIN = TRANSPORT_LIMITS.backoffMinMs;
@@ -450,7 +444,7 @@ export class SimEndpoint implements Transport {
 
   #finishHandshake(connection: SimPeerConnection, remote: SimEndpoint, remoteHello: Hello, rejection: string | undefined): void {
     if (rejection !== undefined) {
-      const isProvisional = rejection.startsWith(PROVISIONAL_REJECTION);
+      const isProvisional = parseHandshakeRejection(rejection).code === "retry";
       if (isProvisional) connection.attempts = Math.max(0, connection.attempts - 1);
       this.dialAfter(connection, connection.wasDialedByPeer || isProvisional ? SIM_REDIAL_MS_MIN : SIM_REDIAL_REJECTED_MS);
       return this.events.onRejected(connection.peer.id, rejection);

@@ -95,7 +95,7 @@ export class TestMember {
             this.reports.push(`up ${peer}`);
           }),
         onDown: (peer) => this.#record(() => this.reports.push(`down ${peer}`)),
-        onProblem: (peer, problem) => this.#record(() => this.problems.set(peer, problem)),
+        onProblem: (peer, problem) => this.#record(() => this.problems.set(peer, problem.message)),
         onRedialFailed: (peer) => this.#record(() => this.redialFailures.push(peer)),
         onRejected: (peer, reason) => this.#record(() => this.reports.push(`refused ${peer}: ${reason}`)),
       },

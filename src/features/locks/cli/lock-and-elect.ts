@@ -2,7 +2,7 @@
 import { once } from "node:events";
 import type { Client } from "../../../client/client.ts";
 import type { Leadership, Election } from "../api.ts";
-import { KEY_LOST_REASON } from "../client/candidate.ts";
+import { KEY_LOST_REASON, KeyLostError } from "../client/candidate.ts";
 import { EngineError, messageOf } from "../../../errors.ts";
 import { TIMER_MS_MAX } from "../../../host/time/clock.ts";
 import {
@@ -185,5 +185,5 @@ async function diagnoseLoss(client: Client, { key, signal }: Leadership): Promis
     .txn({ success: [{ get: key }, { delete: key }] }, { timeoutMs: LOST_LOCK_CALL_TIMEOUT_MS })
     .catch((thrown: unknown) => thrown);
   if (isDenial(error)) return `cannot renew its lease: ${withAuthHint(messageOf(toGrpcError(error)))}`;
-  return messageOf(signal.reason).endsWith(KEY_LOST_REASON) ? KEY_LOST_REASON : NOT_RENEWED_REASON;
+  return signal.reason instanceof KeyLostError ? KEY_LOST_REASON : NOT_RENEWED_REASON;
 }

@@ -29,6 +29,9 @@ export const KEY_LOST_REASON = "its key was deleted or overwritten, or its lease
 const LEASE_LOST_REASON = "its lease was not renewed in time or was revoked";
 const RELEASED_REASON = "released by its holder";
 
+/** The loss of a key, as opposed to that of its lease or its watch. */
+export class KeyLostError extends EngineError<"LOST"> {}
+
 export class Candidate {
   readonly request: LockRequest;
   /** The key in the first of the request's queues. */
@@ -239,6 +242,7 @@ export class Candidate {
 
   #lostError(reason: string): EngineError {
     const { resource, name } = this.request;
-    return new EngineError("LOST", `${describeRequest(this.request)} was lost: ${reason}`, { resource, name, token: this.token });
+    const LostError = reason === KEY_LOST_REASON ? KeyLostError : EngineError;
+    return new LostError("LOST", `${describeRequest(this.request)} was lost: ${reason}`, { resource, name, token: this.token });
   }
 }

@@ -130,6 +130,7 @@ async function removePredecessors(
   }
 }
 
+/** A stored format (docs/formats.md), which members of 1.0.0-rc.5 read and write too. It is also the lock's `owner`. */
 function formatClaim({ owner, memberId, term }: Claim): string {
   return `${owner} (member ${memberId}, term ${term})`;
 }

@@ -20,14 +20,13 @@ import type { Raft } from "../../../core/raft/raft.ts";
 import { incompatibleError } from "../../../errors.ts";
 import { featureLevelError } from "../../../storage/storage-errors.ts";
 import type { Hello } from "../../../transport/transport.ts";
+import type { MemberRejection } from "../../../protocol/member-rejections.ts";
 import type { FeatureLevelState } from "../../../protocol/messages.ts";
 import type { NodeContext } from "../../context/node-context.ts";
 import type { PolledComponent } from "../../context/node-component.ts";
 import type { PeerLiveness } from "../liveness/peer-liveness.ts";
 import { PEER_REJECTION_VALID_MS } from "../../limits.ts";
-
-/** A member stops once a majority rejects it with this prefix. */
-export const LEVEL_REJECTION_PREFIX = "level: ";
+import { formatHandshakeRejection } from "../../../transport/handshake-rejection.ts";
 
 /**
  * Explains why a version that supports only level `supported` cannot take part in a cluster at level
@@ -66,7 +65,7 @@ export class FeatureLevels implements PolledComponent {
     const { raft } = this.#context;
     const required = raft?.configuration.featureLevel ?? FEATURE_LEVEL_MIN;
     if (featureLevel >= required) return undefined;
-    return `${LEVEL_REJECTION_PREFIX}${describeLevelMismatch(required, featureLevel)}`;
+    return formatHandshakeRejection("level", describeLevelMismatch(required, featureLevel));
   }
 
   /** Records the level from an accepted handshake. */
@@ -77,18 +76,18 @@ export class FeatureLevels implements PolledComponent {
   }
 
   /**
-   * Handles a peer's rejection. A single one proves little, because that peer's log may contain a
+   * Handles a rejection for the level. A single one proves little, because that peer's log may contain a
    * level that was never committed, so this member stops only when a majority rejects it.
    */
-  onRejected(peer: MemberId, reason: string): void {
+  onRejected(peer: MemberId, detail: string): void {
     const { raft, environment, fail } = this.#context;
-    if (!reason.startsWith(LEVEL_REJECTION_PREFIX) || raft === undefined) return;
+    if (raft === undefined) return;
     const now = environment.clock.now();
     this.#rejectedAt.set(peer, now);
     const isRecent = (id: MemberId): boolean =>
       (this.#rejectedAt.get(id) ?? Number.NEGATIVE_INFINITY) >= now - PEER_REJECTION_VALID_MS;
     if (tallyVotes(raft.configuration, isRecent) !== "won") return;
-    const message = `a majority of members rejected this member: ${reason.slice(LEVEL_REJECTION_PREFIX.length)}`;
+    const message = `a majority of members rejected this member: ${detail}`;
     fail(incompatibleError(message, "feature level", "a higher level", String(FEATURE_LEVEL)));
   }
 
@@ -127,12 +126,13 @@ export class FeatureLevels implements PolledComponent {
    * Proposes a level on the leader. Returns the reason if it is rejected, or undefined if it is in
    * flight or must wait.
    */
-  propose(raft: Raft, level: number): string | undefined {
+  propose(raft: Raft, level: number): MemberRejection | undefined {
     const members = startedMembers(raft);
     const unreachable = sortedNames(members, ({ id }) => !this.#liveness.isActive(raft, id));
-    if (unreachable.length > 0) return `cannot reach ${unreachable.join(", ")}: start or remove the members that are down`;
+    if (unreachable.length > 0)
+      return { reason: `cannot reach ${unreachable.join(", ")}: start or remove the members that are down` };
     const outdated = sortedNames(members, ({ id }) => this.#getLevel(id) < level);
-    if (outdated.length > 0) return `an older version is still running on ${outdated.join(", ")}`;
+    if (outdated.length > 0) return { reason: `an older version is still running on ${outdated.join(", ")}` };
     raft.proposeFeatureLevel(level);
     return undefined;
   }

@@ -40,7 +40,7 @@ import {
 import type { PeerLiveness } from "../liveness/peer-liveness.ts";
 import { hasCaughtUp, isConfigurationSettled } from "../voters.ts";
 import type { Call } from "../../../protocol/call-table.ts";
-import { MEMBER_REJECTIONS } from "../../../protocol/member-rejections.ts";
+import { isMemberRejectionKind, MEMBER_REJECTIONS, type MemberRejection } from "../../../protocol/member-rejections.ts";
 import { INTERNAL_CHANGE_RETRY_MS } from "../../limits.ts";
 import type { MembershipPolicy } from "../discovery/membership-policy.ts";
 
@@ -176,7 +176,8 @@ export class MemberChanges implements PolledComponent, PendingCalls {
   /** Only the member itself knows whether its data is correct. */
   #requestRepair(call: CallId, change: MemberChange, raft: Raft): void {
     const { id } = change;
-    if (raft.configuration.members.every((member) => member.id !== id)) return this.#reject(call, MEMBER_REJECTIONS.notFound(id));
+    if (raft.configuration.members.every((member) => member.id !== id))
+      return this.#reject(call, MEMBER_REJECTIONS.memberNotFound(id));
     this.#pending.get(call)!.wasSent = true;
     if (id !== raft.id) {
       const { send, bootId } = this.#context;
@@ -205,13 +206,10 @@ export class MemberChanges implements PolledComponent, PendingCalls {
       return;
     }
     if (request === INTERNAL_CALL && change.what === "update" && this.#isRunningElsewhere(change)) return;
-    const reason = this.#propose(raft, change);
-    if (reason === undefined) return;
-    this.#context.send(
-      from,
-      "urgent",
-      changeRejectedFrame.encode({ bootId, request, reason: reason.slice(0, CHANGE_REJECTION_LENGTH_MAX) }),
-    );
+    const rejection = this.#propose(raft, change);
+    if (rejection === undefined) return;
+    const reason = rejection.reason.slice(0, CHANGE_REJECTION_LENGTH_MAX);
+    this.#context.send(from, "urgent", changeRejectedFrame.encode({ bootId, request, reason, kind: rejection.kind }));
   }
 
   /** Handles a move that a member reported without having a peer connection. It repeats the report. */
@@ -229,7 +227,7 @@ export class MemberChanges implements PolledComponent, PendingCalls {
     return isRunning && this.#dependencies.advertisedAddress(id) !== peerAddress;
   }
 
-  #propose(raft: Raft, change: ClusterChange, deadline = Number.POSITIVE_INFINITY): string | undefined {
+  #propose(raft: Raft, change: ClusterChange, deadline = Number.POSITIVE_INFINITY): MemberRejection | undefined {
     if (!raft.ready || !isConfigurationSettled(raft) || isFulfilled(raft.configuration, change)) return undefined;
     if (change.what === "update") return this.#proposeAddress(raft, change);
     if (change.what === "leave") return this.#dependencies.departures.propose(raft, change, deadline);
@@ -242,12 +240,12 @@ export class MemberChanges implements PolledComponent, PendingCalls {
    * Members may have swapped addresses, so an address counts as free if the member recorded there reports
    * being elsewhere.
    */
-  #proposeAddress(raft: Raft, { id, peerAddress }: MemberChange & { readonly what: "update" }): string | undefined {
+  #proposeAddress(raft: Raft, { id, peerAddress }: MemberChange & { readonly what: "update" }): MemberRejection | undefined {
     const { members } = raft.configuration;
-    if (members.every((member) => member.id !== id)) return MEMBER_REJECTIONS.notFound(id);
+    if (members.every((member) => member.id !== id)) return MEMBER_REJECTIONS.memberNotFound(id);
     const isDialOnly = members.some((member) => member.id === id && member.peerAddress === "") && id !== raft.id;
     if (isDialOnly && this.#dependencies.advertisedAddress(id) !== peerAddress)
-      return `member ${id} does not listen at ${peerAddress}`;
+      return { reason: `member ${id} does not listen at ${peerAddress}` };
     const isSame = this.#context.options.discovered === undefined ? endpointsOverlap : isSameListener;
     const isRival = (member: MemberRecord): boolean =>
       isSame(member.peerAddress, peerAddress) &&
@@ -262,8 +260,9 @@ export class MemberChanges implements PolledComponent, PendingCalls {
 
   onRejected(frame: Uint8Array): void {
     const rejected = changeRejectedFrame.decode(frame);
-    if (rejected?.bootId === this.#context.bootId && this.#pending.has(rejected.request))
-      this.#reject(rejected.request, rejected.reason);
+    if (rejected?.bootId !== this.#context.bootId || !this.#pending.has(rejected.request)) return;
+    const { request, reason, kind } = rejected;
+    this.#reject(request, isMemberRejectionKind(kind) ? { reason, kind } : { reason });
   }
 
   deadline(raft: Raft): number {
@@ -286,10 +285,11 @@ export class MemberChanges implements PolledComponent, PendingCalls {
     for (const [call, { wasSent }] of this.#pending) this.#settle(call, createError(wasSent));
   }
 
-  #reject(call: CallId, reason: string): void {
+  #reject(call: CallId, rejection: MemberRejection): void {
+    const { reason } = rejection;
     const summary =
       this.#pending.get(call)?.change.what === "finishUpgrade" ? "cannot finish the upgrade" : "membership change rejected";
-    const error = new EngineError("REJECTED", `${summary}: ${reason}`, { reason });
+    const error = new EngineError("REJECTED", `${summary}: ${reason}`, rejection);
     const internal = call === INTERNAL_CALL ? this.#pending.get(call) : undefined;
     if (internal === undefined) return this.#settle(call, error);
     // The cause may be temporary. For example, another member may give up the address that this one
@@ -335,20 +335,20 @@ function proposeChange(
   raft: Raft,
   change: Exclude<MemberChange, { readonly what: "update" | "leave" }>,
   liveness: PeerLiveness,
-): string | undefined {
+): MemberRejection | undefined {
   const { configuration } = raft;
   const { what, id } = change;
   assert(isConfigurationSettled(raft), "one membership change is in progress at a time");
   // Repairs are sent to the member itself.
   if (what === "repair") return undefined;
   if (what === "add") return proposeAddition(raft, change);
-  if (configuration.members.every((member) => member.id !== id)) return MEMBER_REJECTIONS.notFound(id);
-  if (what === "replace" && !configuration.learners.includes(change.by)) return `learner ${change.by} not found`;
+  if (configuration.members.every((member) => member.id !== id)) return MEMBER_REJECTIONS.memberNotFound(id);
+  if (what === "replace" && !configuration.learners.includes(change.by)) return { reason: `learner ${change.by} not found` };
   const nextConfiguration = applyChange(configuration, change);
   if (nextConfiguration.voters.length === 0) return MEMBER_REJECTIONS.onlyVoter(id);
   const promoted = what === "promote" ? id : what === "replace" ? change.by : undefined;
   if (configuration.members.some((member) => member.id === promoted && member.peerAddress === ""))
-    return `learner ${promoted} does not listen for peers, so it cannot vote`;
+    return { reason: `learner ${promoted} does not listen for peers, so it cannot vote` };
   if (promoted !== undefined && !hasCaughtUp(raft, promoted)) return MEMBER_REJECTIONS.notCaughtUp(promoted);
   const reachable = nextConfiguration.voters.filter((voter) => liveness.isActive(raft, voter)).length;
   if (2 * reachable <= nextConfiguration.voters.length)
@@ -370,18 +370,22 @@ export function isAddedAs(member: MemberRecord, { peerAddress, promotable }: Omi
   return member.incarnation === "" && member.peerAddress === peerAddress && member.promotable === promotable;
 }
 
-function proposeAddition(raft: Raft, { id, peerAddress, promotable }: Addition): string | undefined {
+function proposeAddition(raft: Raft, { id, peerAddress, promotable }: Addition): MemberRejection | undefined {
   const { incoming, learners, members } = raft.configuration;
   const rejection = findAddressConflict(members, peerAddress);
   if (rejection !== undefined) return rejection;
-  if (members.length >= MEMBERS_MAX) return `too many members (limit ${MEMBERS_MAX})`;
+  if (members.length >= MEMBERS_MAX) return { reason: `too many members (limit ${MEMBERS_MAX})` };
   const added: MemberRecord = { id, name: "", peerAddress, clientAddresses: [], incarnation: "", promotable, isAdded: true };
   raft.proposeConfiguration({ voters: incoming, learners: [...learners, id], members: [...members, added] });
   return undefined;
 }
 
 /** Returns a rejection naming another member that uses one of the address's endpoints, if any. */
-function findAddressConflict(members: readonly MemberRecord[], peerAddress: string, exceptId?: MemberId): string | undefined {
+function findAddressConflict(
+  members: readonly MemberRecord[],
+  peerAddress: string,
+  exceptId?: MemberId,
+): MemberRejection | undefined {
   const conflicting = members.find((member) => member.id !== exceptId && endpointsOverlap(member.peerAddress, peerAddress));
   return conflicting === undefined
     ? undefined

@@ -20,10 +20,10 @@ import type { BootstrapLogger } from "../formation/bootstrap-logger.ts";
 import type { NodeContext } from "../../context/node-context.ts";
 import { isDialOnly } from "../../context/node-options.ts";
 import type { PolledComponent } from "../../context/node-component.ts";
-import { OTHER_PROCESS_REJECTIONS } from "../../../transport/socket-errors.ts";
 import { PEER_REJECTION_VALID_MS } from "../../limits.ts";
 import { VersionCheck } from "./version-check.ts";
 import type { MembershipPolicy } from "../discovery/membership-policy.ts";
+import { formatHandshakeRejection, type HandshakeRejection } from "../../../transport/handshake-rejection.ts";
 
 /** Maximum number of admitted peers that are not in the configuration. Above it, the oldest is evicted. */
 const UNKNOWN_PEERS_MAX = 64;
@@ -98,7 +98,7 @@ export class Admission implements PolledComponent {
     const recorded = raft.configuration.members.find(({ id, incarnation }) => id === hello.memberId && incarnation !== "");
     if (recorded === undefined) return this.#admitUnknownPeer(hello, raft);
     if (recorded.incarnation !== hello.incarnation) {
-      return `incarnation: the cluster has recorded a different data directory for ${hello.name}`;
+      return formatHandshakeRejection("incarnation", `the cluster has recorded a different data directory for ${hello.name}`);
     }
     return this.#checkVersion(hello) ?? this.#twins.checkHello(hello) ?? this.#recordHello(hello);
   }
@@ -114,9 +114,10 @@ export class Admission implements PolledComponent {
       clusterId === restored?.lostCluster
         ? ", which lost its quorum and was replaced by this one: join with an empty data directory, and keep the old one"
         : ", possibly an earlier cluster with the same members";
-    return (
-      `${OTHER_PROCESS_REJECTIONS.cluster} this member belongs to cluster ${ownClusterId}${initialMembers}. ` +
-      `Your data directory belongs to cluster ${clusterId}${origin}`
+    return formatHandshakeRejection(
+      "cluster",
+      `this member belongs to cluster ${ownClusterId}${initialMembers}. ` +
+        `Your data directory belongs to cluster ${clusterId}${origin}`,
     );
   }
 
@@ -126,7 +127,8 @@ export class Admission implements PolledComponent {
    */
   #admitUnknownPeer(hello: Hello, raft: Raft): string | undefined {
     const { memberId, name, peerAddress } = hello;
-    if (raft.leader !== undefined && raft.leader !== memberId) return `unknown: ${name} is not a member`;
+    if (raft.leader !== undefined && raft.leader !== memberId)
+      return formatHandshakeRejection("unknown", `${name} is not a member`);
     const versionRejection = this.#checkVersion(hello);
     if (versionRejection !== undefined) return versionRejection;
     if (!this.#unknownPeers.has(memberId)) {
@@ -172,16 +174,15 @@ export class Admission implements PolledComponent {
     raft?.limitLease(shortestTimeoutMs);
   }
 
-  onRejected(peer: MemberId, reason: string): void {
+  onRejected(peer: MemberId, { code, detail }: HandshakeRejection): void {
     const { phase, raft, environment, wake } = this.#context;
     if (phase !== "open") return;
-    this.#featureLevels.onRejected(peer, reason);
-    const [kind, ...rest] = reason.split(": ");
+    if (code === "level") this.#featureLevels.onRejected(peer, detail);
     const name = raft?.configuration.members.find(({ id }) => id === peer)?.name ?? peer;
     // Startup scripts written for etcd look for the text "cluster ID mismatch" in the log.
-    if (kind === "cluster") this.#bootstrapLogger.onClusterMismatch(name, rest.join(": "), "cluster ID mismatch");
-    if (kind === "incarnation") this.#bootstrapLogger.onDataDirectoryMismatch(name, rest.join(": "));
-    if (kind !== "unknown") return;
+    if (code === "cluster") this.#bootstrapLogger.onClusterMismatch(name, detail, "cluster ID mismatch");
+    if (code === "incarnation") this.#bootstrapLogger.onDataDirectoryMismatch(name, detail);
+    if (code !== "unknown") return;
     this.#deniedAt.set(peer, environment.clock.now());
     wake();
   }

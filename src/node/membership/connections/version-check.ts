@@ -25,7 +25,7 @@ import {
 } from "../../frames/diagnostics-frames.ts";
 import { FRAME_LINK_CHECK, linkCheckFrame } from "../../frames/member-frames.ts";
 import { FRAME_FORWARD, FRAME_SNAPSHOT_ACK } from "../../frames/peer-frames.ts";
-import { LEVEL_REJECTION_PREFIX } from "../changes/feature-levels.ts";
+import { formatHandshakeRejection } from "../../../transport/handshake-rejection.ts";
 
 const REJECTED_VERSION = "1.0.0-rc.4";
 /** Further frames are dropped, as on a full connection. */
@@ -59,9 +59,10 @@ export class VersionCheck implements PolledComponent {
   checkHello({ memberId, bootId, name }: Hello): string | undefined {
     const checked = this.#checked.get(memberId);
     if (checked?.bootId !== bootId || checked.version !== REJECTED_VERSION) return undefined;
-    return (
-      `${LEVEL_REJECTION_PREFIX}${name} runs d-engine ${REJECTED_VERSION}, which cannot share a cluster with a later version: ` +
-      "stop all members, and then upgrade them"
+    return formatHandshakeRejection(
+      "level",
+      `${name} runs d-engine ${REJECTED_VERSION}, which cannot share a cluster with a later version: ` +
+        "stop all members, and then upgrade them",
     );
   }
 

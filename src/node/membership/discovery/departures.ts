@@ -9,7 +9,7 @@ import type { NodeContext } from "../../context/node-context.ts";
 import type { LedgerLink } from "./ledger-link.ts";
 import type { PeerLiveness } from "../liveness/peer-liveness.ts";
 import { hasCaughtUp, isConfigurationSettled, promotableLearners } from "../voters.ts";
-import { MEMBER_REJECTIONS } from "../../../protocol/member-rejections.ts";
+import { MEMBER_REJECTIONS, type MemberRejection } from "../../../protocol/member-rejections.ts";
 
 /** A leaving voter repeats its request with every heartbeat. A leaving leader waits until none has for this many. */
 const LEAVE_TRANSFER_HEARTBEATS = 3;
@@ -39,7 +39,11 @@ export class Departures {
   }
 
   /** Returns the reason if the member cannot leave, or undefined. `deadline` is the request's. */
-  propose(raft: Raft, { id, seals }: { readonly id: MemberId; readonly seals: boolean }, deadline: number): string | undefined {
+  propose(
+    raft: Raft,
+    { id, seals }: { readonly id: MemberId; readonly seals: boolean },
+    deadline: number,
+  ): MemberRejection | undefined {
     assert(raft.role === "leader" && isConfigurationSettled(raft), "the leader lets one member leave at a time");
     if (id === raft.id) return this.#stepDown(raft, { seals, deadline });
     const isVoter = raft.configuration.incoming.includes(id);
@@ -56,7 +60,10 @@ export class Departures {
     return undefined;
   }
 
-  #stepDown(raft: Raft, { seals, deadline }: { readonly seals: boolean; readonly deadline: number }): string | undefined {
+  #stepDown(
+    raft: Raft,
+    { seals, deadline }: { readonly seals: boolean; readonly deadline: number },
+  ): MemberRejection | undefined {
     const { environment, options } = this.#context;
     const now = environment.clock.now();
     if (this.#ownTerm !== undefined && this.#ownTerm !== raft.term) this.#postponeTransfer();

@@ -11,6 +11,7 @@ import type { LedgerReport, LedgerRequests, PromiseRequest } from "../../../prot
 import { isSoleVoter } from "../../../core/raft/quorum.ts";
 import { CLUSTER_LEASE_SHARE, SYNCHRONOUS_SILENCE_MS_MIN } from "../../../protocol/ledger-messages.ts";
 import { afterHeartbeat, CATCH_UP_MS_MAX, ELECTED, stepCommitRule, type CommitRule } from "./commit-rule.ts";
+import type { StatusWarning } from "../../../protocol/warning-codes.ts";
 import type { PolledComponent } from "../../context/node-component.ts";
 import type { NodeContext } from "../../context/node-context.ts";
 import { renewTiebreakerFrame } from "../../frames/member-frames.ts";
@@ -77,7 +78,7 @@ export class LedgerLink implements PolledComponent {
   }
 
   /** Returns a warning on the leader of a pair whose store is far away. */
-  describeLatency({ role, voters }: Raft): string | undefined {
+  describeLatency({ role, voters }: Raft): StatusWarning | undefined {
     const isAffected = role === "leader" && voters.incoming.length === 2 && this.state?.allowsSynchronous === true;
     return isAffected ? this.#latency.warning : undefined;
   }
@@ -168,7 +169,7 @@ export class LedgerLink implements PolledComponent {
     const warning = this.describeLatency(raft);
     if (warning === undefined || this.#hasLoggedLatency) return;
     this.#hasLoggedLatency = true;
-    this.#context.log("warn", warning, {});
+    this.#context.log("warn", warning.message, {});
   }
 
   #ruleOf({ role, term }: Raft): CommitRule {

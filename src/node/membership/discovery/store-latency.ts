@@ -1,5 +1,5 @@
 /** Says if the store is too far away for a survivor to make its promise (commit-rule.ts) within the documented two seconds. */
-import { WARNING_PHRASES } from "../../../protocol/warning-kinds.ts";
+import { createWarning, type StatusWarning } from "../../../protocol/warning-codes.ts";
 
 const DOCUMENTED_SECONDS = 2;
 /** A survivor needs this long to miss a peer that has vanished, and then sends this many requests in sequence. */
@@ -15,13 +15,14 @@ export class StoreLatency {
     this.#samples = [...this.#samples.slice(1), writeMs];
   }
 
-  get warning(): string | undefined {
+  get warning(): StatusWarning | undefined {
     const writeMs = Math.round(Math.min(...this.#samples));
     const seconds = Math.ceil((DETECTION_MS + PROMISE_REQUESTS * writeMs) / 1_000);
     if (seconds <= DOCUMENTED_SECONDS) return undefined;
-    return (
-      `${WARNING_PHRASES.slowStore}: a write takes ${writeMs} ms or more, ` +
-      `so losing both replicas and their disks less than about ${seconds} seconds apart needs an operator`
+    return createWarning(
+      "slowStore",
+      `: a write takes ${writeMs} ms or more, ` +
+        `so losing both replicas and their disks less than about ${seconds} seconds apart needs an operator`,
     );
   }
 }

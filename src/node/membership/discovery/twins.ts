@@ -11,12 +11,13 @@ import { assert } from "../../../core/assert.ts";
 import type { MemberId } from "../../../core/raft/configuration.ts";
 import type { RecoveredLog } from "../../../core/raft/ready.ts";
 import { EngineError, incompatibleError } from "../../../errors.ts";
-import { PROVISIONAL_REJECTION, type Hello } from "../../../transport/transport.ts";
+import type { Hello } from "../../../transport/transport.ts";
 import type { Environment } from "../../context/environment.ts";
 import type { Identity, NodeContext } from "../../context/node-context.ts";
 import type { NodeOptions } from "../../context/node-options.ts";
 import { twinQuery } from "../../frames/join-frames.ts";
 import { lastConfiguration, toAdvertised } from "../identity/member-recovery.ts";
+import { formatHandshakeRejection, type HandshakeRejection } from "../../../transport/handshake-rejection.ts";
 
 /**
  * How long a starting member waits for its former address to accept a connection, in heartbeat intervals, each of which
@@ -25,8 +26,6 @@ import { lastConfiguration, toAdvertised } from "../identity/member-recovery.ts"
 const TWIN_CONNECT_HEARTBEATS = { alone: 2, withVoters: 0.5 } as const;
 /** How long it then waits for the response, in election timeouts. A member that is slower than that loses its role anyway. */
 const TWIN_RESPONSE_TIMEOUTS = 2;
-/** Starts the rejection of a copy's handshake. */
-const TWIN_REJECTION = "twin: ";
 
 const COPY = "data directory copy";
 
@@ -105,9 +104,9 @@ export class TwinGuard {
   }
 
   /** Returns the error if a peer has rejected this node as a copy. */
-  checkRejection(reason: string): EngineError | undefined {
+  checkRejection({ code, detail }: HandshakeRejection): EngineError | undefined {
     const { identity, options } = this.#context;
-    return reason.startsWith(TWIN_REJECTION) ? copyError(identity, options, reason.slice(TWIN_REJECTION.length)) : undefined;
+    return code === "twin" ? copyError(identity, options, detail) : undefined;
   }
 
   /** Returns undefined for any other kind of request. */
@@ -147,9 +146,9 @@ export class TwinGuard {
     const pingAt = (run.challenge.pingAt ??= now);
     // The first pong may have been on its way since before the earlier run ended.
     if (pongAt >= since + options.heartbeatMs)
-      return `${TWIN_REJECTION}which is running at ${run.hello.peerAddress || "another machine"}`;
+      return formatHandshakeRejection("twin", `which is running at ${run.hello.peerAddress || "another machine"}`);
     if (now >= pingAt + TWIN_CONNECT_HEARTBEATS.alone * options.heartbeatMs + transport!.roundTripMs(memberId)) return undefined;
     transport!.ping(memberId);
-    return `${PROVISIONAL_REJECTION}checking whether ${run.hello.name} is still running at ${run.hello.peerAddress}`;
+    return formatHandshakeRejection("retry", `checking whether ${run.hello.name} is still running at ${run.hello.peerAddress}`);
   }
 }

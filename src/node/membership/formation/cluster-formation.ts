@@ -17,6 +17,7 @@ import type { PeerProblems } from "../peer-problems.ts";
 import type { LostDisks } from "./lost-disks.ts";
 import { createInitialLog } from "../identity/member-recovery.ts";
 import { raiseRestoredState } from "../identity/start-revision.ts";
+import { problemOf, type ConnectionProblem } from "../../../transport/connection-problem.ts";
 
 export interface ClusterFormationOptions {
   readonly logger: BootstrapLogger;
@@ -93,14 +94,17 @@ export class ClusterFormation implements NodeComponent {
       emptyClusterError: options.bootstrapError && fromWire(options.bootstrapError),
       logger,
       sendRequest: ({ name, address }, request, onResponse) => {
-        const settle = (response: Uint8Array | undefined, problem: string): void => {
-          if (response === undefined) peerProblems.onProblem(name, problem);
-          else peerProblems.onUp(name);
-          onResponse(response, problem);
+        const onFulfilled = (response: Uint8Array): void => {
+          peerProblems.onUp(name);
+          onResponse(response, "");
+        };
+        const onFailed = (problem: ConnectionProblem): void => {
+          peerProblems.onProblem(name, problem);
+          onResponse(undefined, problem.message);
         };
         this.#context.transport?.sendRequest?.(address, request).then(
-          (response) => defer(() => settle(response, "")),
-          (error: Error) => defer(() => settle(undefined, error.message)),
+          (response) => defer(() => onFulfilled(response)),
+          (error: unknown) => defer(() => onFailed(problemOf(error))),
         );
       },
       save: async (identity) => {

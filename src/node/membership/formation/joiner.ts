@@ -6,7 +6,6 @@ import { assert } from "../../../core/assert.ts";
 import { FEATURE_LEVEL, isSupportedLevel } from "../../../core/feature-levels.ts";
 import { nextBackoff } from "../../../host/time/backoff.ts";
 import type { Timer } from "../../../host/time/clock.ts";
-import { JOIN_REJECTION } from "../../../protocol/peer-problems.ts";
 import type { NodeContext } from "../../context/node-context.ts";
 import { decodeJoinResponse, encodeJoinRequest, type JoinRequest, type JoinResponse } from "../../frames/join-frames.ts";
 import { JOIN_RETRY_MS } from "../../limits.ts";
@@ -14,6 +13,7 @@ import type { PeerProblems } from "../peer-problems.ts";
 import { REJECTED_PEER_BACKOFF_MS } from "../../../transport/limits.ts";
 import { initialRecord } from "../identity/identity.ts";
 import { featureLevelError } from "../../../storage/storage-errors.ts";
+import { otherProblem, problemOf, type ConnectionProblem } from "../../../transport/connection-problem.ts";
 
 /**
  * Retry delay after a join request is rejected. A joining node also waits this long before logging
@@ -80,11 +80,11 @@ export class Joiner {
   #sendRequest(contact: Contact): void {
     const { transport, defer, environment, options } = this.#context;
     const { address } = contact;
-    const onResponse = (response: JoinResponse | undefined, problem: string): void =>
+    const onResponse = (response: JoinResponse | undefined, problem: ConnectionProblem): void =>
       defer(() => this.#onResponse(contact, response, problem));
     transport?.sendRequest?.(address, encodeJoinRequest(this.#request)).then(
-      (bytes) => onResponse(decodeJoinResponse(bytes), "unrecognized response"),
-      (error: Error) => onResponse(undefined, error.message),
+      (bytes) => onResponse(decodeJoinResponse(bytes), otherProblem("unrecognized response")),
+      (error: unknown) => onResponse(undefined, problemOf(error)),
     );
     contact.timer = environment.clock.setTimer(options.heartbeatMs / 5, () => this.#followUp(contact, address));
   }
@@ -99,13 +99,13 @@ export class Joiner {
     transport?.sendRequest?.(address, encodeJoinRequest(this.#request)).then(
       (bytes) => {
         const response = decodeJoinResponse(bytes);
-        if (response?.kind === "joined") defer(() => this.#onResponse(contact, response, ""));
+        if (response?.kind === "joined") defer(() => this.#onResponse(contact, response, otherProblem("")));
       },
       () => {}, // The first request reports problems.
     );
   }
 
-  #onResponse(contact: Contact, response: JoinResponse | undefined, problem: string): void {
+  #onResponse(contact: Contact, response: JoinResponse | undefined, problem: ConnectionProblem): void {
     if (this.#isClosed) return;
     const { environment, options } = this.#context;
     const { heartbeatMs } = options;
@@ -145,7 +145,7 @@ export class Joiner {
           this.#respondedAt + 2 * JOIN_REJECTED_RETRY_MS,
           this.#startedAt + (options.discovered === undefined ? 0 : JOIN_RETRY_MS),
         );
-        if (now >= quietUntil) this.#logReason(contact, problem);
+        if (now >= quietUntil) this.#logReason(contact, problem.message);
         this.#retryIn(contact, contact.backoffMs);
       }
     }
@@ -172,7 +172,7 @@ export class Joiner {
 }
 
 /** A follower cannot admit the node, so reaching only followers is as bad as reaching nobody. */
-function describeObstacle(response: JoinResponse): string | undefined {
-  if (response.kind === "rejected") return JOIN_REJECTION + response.reason;
-  return response.kind === "redirect" ? `it redirects to the leader at ${response.address}` : undefined;
+function describeObstacle(response: JoinResponse): ConnectionProblem | undefined {
+  if (response.kind === "rejected") return { code: "joinRejected", message: `it does not admit this node: ${response.reason}` };
+  return response.kind === "redirect" ? otherProblem(`it redirects to the leader at ${response.address}`) : undefined;
 }
