@@ -27,28 +27,31 @@ const LAYERS: Readonly<Record<string, string>> = {
   "snapshot-file": "errors.ts core core/raft core/kv host storage protocol wire features/state.ts",
   node: "snapshot-file errors.ts version.ts thread-files.ts core core/raft core/kv host storage transport protocol features/node.ts",
   backup: "errors.ts version.ts thread-files.ts core core/raft core/kv host postgres storage protocol node client",
+  options: "errors.ts core core/raft host rpc postgres storage transport protocol node client backup",
   doctor: "protocol client",
   member: "errors.ts core core/raft core/kv host storage protocol node client backup",
   engine:
-    "errors.ts version.ts thread-files.ts core core/raft core/kv host postgres storage transport protocol node client backup member features/client.ts features/lazy-modules.ts features/metrics.ts",
-  discovery: "errors.ts version.ts core core/raft core/kv host storage transport protocol node client backup member engine",
+    "errors.ts version.ts thread-files.ts core core/raft core/kv host postgres storage transport protocol node client backup member features/client.ts features/lazy-modules.ts features/metrics.ts options",
+  discovery:
+    "errors.ts version.ts core core/raft core/kv host storage transport protocol node client backup member engine options",
   recovery:
-    "errors.ts thread-files.ts core core/raft core/kv host storage protocol client snapshot-file node backup member engine discovery",
-  open: "errors.ts thread-files.ts core host storage protocol client node backup member engine discovery",
+    "errors.ts thread-files.ts core core/raft core/kv host storage protocol client snapshot-file node backup member engine discovery options",
+  open: "errors.ts thread-files.ts core host storage protocol client node backup member engine discovery options",
   wire: "errors.ts core core/kv host rpc protocol",
   remote:
     "errors.ts version.ts thread-files.ts index.ts core core/raft core/kv host rpc protocol client backup wire features/client.ts",
   "dashboard/ui": "core host client dashboard features/ui.tsx",
   dashboard: "errors.ts version.ts thread-files.ts core core/kv host client doctor engine wire features/dashboard.ts",
   server:
-    "adapters dashboard snapshot-file errors.ts version.ts thread-files.ts core core/raft core/kv host rpc protocol client engine wire features/server.ts",
+    "adapters dashboard snapshot-file errors.ts version.ts thread-files.ts core core/raft core/kv host rpc protocol client engine wire features/server.ts options",
   sharing:
-    "errors.ts version.ts thread-files.ts core core/kv host postgres storage protocol node client backup member engine open wire remote",
-  "index.ts": "errors.ts core/raft storage client backup engine recovery open remote sharing",
+    "errors.ts version.ts thread-files.ts core core/kv host postgres storage protocol node client backup member engine open wire remote options",
+  "index.ts": "errors.ts core/raft storage client backup engine recovery open remote sharing options",
   "postgres.ts": "host postgres client backup",
   adapters: "errors.ts host client engine",
-  cli: "errors.ts version.ts index.ts core core/kv host rpc postgres client backup doctor engine wire remote sharing server features/cli.ts member discovery recovery open",
-  testing: "errors.ts core core/raft core/kv host storage transport protocol node client engine wire remote server discovery",
+  cli: "errors.ts version.ts index.ts core core/kv host rpc postgres client backup doctor engine wire remote sharing server features/cli.ts member discovery recovery open options",
+  testing:
+    "errors.ts core core/raft core/kv host storage transport protocol node client engine wire remote server discovery options",
 };
 
 /**
@@ -67,7 +70,10 @@ const ROLES: Readonly<Record<string, readonly [roles: string, layers: string]>> 
   server: ["limits api commands state client", "errors.ts version.ts core core/kv host rpc protocol client engine wire server"],
   dashboard: ["limits api client", "errors.ts core core/kv host client engine dashboard"],
   ui: ["limits api dashboard", "core host client dashboard dashboard/ui"],
-  cli: ["limits api commands state client", "errors.ts core core/kv host rpc client backup engine wire remote index.ts cli"],
+  cli: [
+    "limits api commands state client",
+    "errors.ts core core/kv host rpc client backup engine wire remote index.ts options cli",
+  ],
   adapters: ["limits api commands state client", "errors.ts core host postgres client engine adapters"],
 };
 /** The registries that list parts of another role. */

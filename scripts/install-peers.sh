@@ -387,7 +387,7 @@ install_rust() {
   CARGO_PROFILE_DEV_DEBUG=false cargo build --locked --manifest-path "$1/Cargo.toml" --target-dir target
   mv target/debug/d-engine-peer .
   rm -rf target
-  provide "D_ENGINE_RUST_CLIENT=$PWD/d-engine-peer"
+  provide "D_ENGINE_TEST_RUST_CLIENT=$PWD/d-engine-peer"
 }
 
 install() {

@@ -11,7 +11,7 @@ import type {
   RestoreOptions,
   RestoreResult,
 } from "./recovery/restore-options.ts";
-import type { OpenOptions } from "./engine/options/engine-options.ts";
+import type { OpenOptions } from "./options/engine-options.ts";
 
 // With an alias, an application that emits declarations could not name the type that `open` returns.
 export interface Engine extends EngineInterface {}
@@ -159,10 +159,10 @@ export type {
 export type { View, ViewChange } from "./client/view.ts";
 export type { Watch, WatchBatch, WatchEvent, WatchOptions } from "./client/watch.ts";
 export type { MemberId } from "./core/raft/configuration.ts";
-export type { AuditOptions } from "./engine/audit/audit-options.ts";
-export type { PeerTlsOptions } from "./engine/certificates/peer-certificate.ts";
+export type { AuditOptions } from "./options/audit-options.ts";
+export type { PeerTlsOptions } from "./options/peer-certificate.ts";
 export type { EngineCloseOptions } from "./engine/engine.ts";
-export type { EngineOptions, OpenOptions, PeerOptions } from "./engine/options/engine-options.ts";
+export type { EngineOptions, OpenOptions, PeerOptions } from "./options/engine-options.ts";
 export type {
   BucketRestoreOptions,
   BucketRestoreResult,

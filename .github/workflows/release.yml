@@ -35,7 +35,7 @@ jobs:
         run: printf 'put a released\nget a\n' | release/d-engine${{ matrix.extension }} dev --port 0 | grep '^released'
       - name: Test every command
         if: runner.os == 'Linux'
-        run: D_ENGINE_EXECUTABLE="$PWD/release/d-engine" npm test -- --tier interop test/package/executable --no-install
+        run: D_ENGINE_TEST_EXECUTABLE="$PWD/release/d-engine" npm test -- --tier interop test/package/executable --no-install
       - run: |
           mv release/d-engine${{ matrix.extension }} release/d-engine-${{ matrix.target }}${{ matrix.extension }}
           mv release/LICENSES.txt release/LICENSES-${{ matrix.target }}.txt

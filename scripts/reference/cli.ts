@@ -1,7 +1,7 @@
 /** Renders the CLI's help, and what it does with each of etcd's settings. */
 import type { CliCommand } from "../../src/cli/command.ts";
 import { leafCommands } from "../../src/cli/commands/completion.ts";
-import { SETTINGS } from "../../src/cli/config/settings.ts";
+import { SETTINGS } from "../../src/options/server-settings.ts";
 import { program } from "../../src/cli/program.ts";
 import { code, fillTemplate, table } from "./markdown.ts";
 

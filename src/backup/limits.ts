@@ -52,3 +52,5 @@ export const BACKUP_LOG_INTERVAL_MS = 600_000;
 // upload/uploader.ts
 /** How often a member checks whether it leads, and the leader reports its progress to the others. */
 export const BACKUP_POLL_MS = 1_000;
+/** Maximum of backup.synchronousForMs. Each group of writes in that period is an object, and a successor lists them all. */
+export const BACKUP_SYNCHRONOUS_MS_MAX = 600_000;

@@ -1,18 +1,9 @@
 /** The options of continuous backup, and their validation. Unlike the rest of this directory, this file is loaded at startup. */
 import type { BackupLocation, ObjectStore, S3Credentials, StoreSource } from "../client/backup-access.ts";
-import { checkNumber, checkOptions, describeValue } from "../client/validation.ts";
+import { checkOptions, describeValue } from "../client/validation.ts";
 import { invalidArgument } from "../errors.ts";
 import { isPostgresConnection, isPostgresUrl, POSTGRES_URL_PROBLEM, redactPostgresUrl } from "../postgres/connection.ts";
-import {
-  BACKUP_INTERVAL_MS_DEFAULT,
-  BACKUP_INTERVAL_MS_MIN,
-  BACKUP_BASE_INTERVAL_MS_DEFAULT,
-  BACKUP_RETENTION_MS_DEFAULT,
-  BACKUP_SYNCHRONOUS_MS_DEFAULT,
-} from "./limits.ts";
 
-/** Each group of writes in that period is an object, and a successor lists them all. */
-const BACKUP_SYNCHRONOUS_MS_MAX = 600_000;
 /** The key is not stretched, so it must be random and too long to guess. */
 const BACKUP_KEY_LENGTH_MIN = 32;
 
@@ -58,41 +49,13 @@ export interface ResolvedBackup {
 }
 
 const KNOWN_LOCATION: ReadonlySet<string> = new Set(["url", "store", "encryptionKey", "credentials"]);
-const KNOWN_BACKUP: ReadonlySet<string> = new Set([
-  ...KNOWN_LOCATION,
-  "intervalMs",
-  "baseIntervalMs",
-  "retentionMs",
-  "synchronousForMs",
-]);
 const STORE_METHODS: readonly string[] = ["create", "get", "has", "list", "delete"];
 const S3_PARAMETERS: readonly string[] = ["endpoint", "region", "pathStyle", "consistent", "serverSideEncryption", "kmsKeyId"];
 const S3_ENCRYPTIONS: readonly string[] = ["AES256", "aws:kms", "aws:kms:dsse"];
 
-/** Throws INVALID_ARGUMENT. */
-export function resolveBackup(options: BackupOptions | undefined): ResolvedBackup | undefined {
-  if (options === undefined) return undefined;
-  const location = checkBackupLocation(options, "backup", KNOWN_BACKUP);
-  const {
-    intervalMs = BACKUP_INTERVAL_MS_DEFAULT,
-    baseIntervalMs = BACKUP_BASE_INTERVAL_MS_DEFAULT,
-    retentionMs = BACKUP_RETENTION_MS_DEFAULT,
-    synchronousForMs = BACKUP_SYNCHRONOUS_MS_DEFAULT,
-  } = options;
-  checkNumber(intervalMs, "backup.intervalMs", { min: BACKUP_INTERVAL_MS_MIN, integer: false });
-  checkNumber(baseIntervalMs, "backup.baseIntervalMs", { min: BACKUP_INTERVAL_MS_MIN, integer: false });
-  if (retentionMs !== Number.POSITIVE_INFINITY) checkNumber(retentionMs, "backup.retentionMs", { min: 0, integer: false });
-  checkNumber(synchronousForMs, "backup.synchronousForMs", { min: 0, max: BACKUP_SYNCHRONOUS_MS_MAX, integer: false });
-  return { location, policy: { intervalMs, baseIntervalMs, retentionMs }, synchronousForMs };
-}
-
 /** Returns a copy. Throws INVALID_ARGUMENT, without revealing the key or a password in the URL. */
-export function checkBackupLocation(
-  location: BackupLocation,
-  argument: string,
-  known: ReadonlySet<string> = KNOWN_LOCATION,
-): ResolvedLocation {
-  checkOptions(location, known, argument);
+export function checkBackupLocation(location: BackupLocation, argument: string): ResolvedLocation {
+  checkOptions(location, KNOWN_LOCATION, argument);
   const { encryptionKey, credentials } = location;
   const source = checkSource(location, argument);
   const key = typeof encryptionKey === "string" ? encryptionKey.trim() : undefined;

@@ -55,7 +55,7 @@ test("the advice about settings leads to a valid configuration", async () => {
   const [cert, key, ca] = ["cert-file @/n1/cert.pem", "key-file @/n1/key.pem", "trusted-ca-file @/n1/ca.pem"];
   const https = "--listen-client-urls https://127.0.0.1:2379";
   const [tls, peerTls] = [`${https} --${cert} --${key}`, `--peer-tls-${cert} --peer-tls-${key} --peer-tls-ca-file @/n1/ca.pem`];
-  const [peer, securePeer] = ["--peer-listen http://127.0.0.1:2380", "--peer-listen https://127.0.0.1:2380"];
+  const [peer, securePeer] = ["--peer-listen http://127.0.0.1:2380", "--bootstrap true --peer-listen https://127.0.0.1:2380"];
   const list = "--bootstrap n1=http://10.0.0.1:2380,n2=http://10.0.0.2:2380";
   const oidc = "--oidc-issuer http://keycloak:8080 --oidc-audience a";
   await followAdvice(
@@ -116,8 +116,11 @@ test("the advice about settings leads to a valid configuration", async () => {
       ["--join 10.0.0.2:2380", /peer-listen/, `+${peer}`],
       [`${peer} --initial-cluster-state existing`, /neither join nor bootstrap/, "+--join 10.0.0.2:2380"],
       ["--data-dir @/etcd", /use a separate data directory/, "--data-dir @/own"],
-      ["--heartbeat 1000", /election-timeout: .* three times heartbeat/, "+--election-timeout 3000"],
-      ["--heartbeat-interval 1000", /three times heartbeat-interval/, "+--heartbeat 100"],
+      [peer, /describe no cluster.* set bootstrap to true/, "+--bootstrap true", "+--join 10.0.0.2:2380"],
+      ["--peer-join-key-file @/join.key", /requires peer-listen/, `+${peer} --bootstrap true`],
+      ["--listen-client-urls 0.0.0.0:2379", /requires cert-file and key-file, or insecure/, "+--insecure", `+--${cert} --${key}`],
+      ["--heartbeat 1000 --election-timeout 1s", /election-timeout: .* three times heartbeat/, "+--election-timeout 3000"],
+      ["--heartbeat-interval 1000 --election-timeout 1s", /three times heartbeat-interval/, "+--heartbeat 100"],
       ["--allowed-origins https://a.test/", /allowed-origins: .* without a path/, "--allowed-origins https://a.test"],
       ["--cors *", /cors is \*: .* any website/, "--cors https://a.test"],
       ["--audit-omit user=a", /require audit-to/, "+--audit-to stdout"],

@@ -2,7 +2,7 @@
 import { Option } from "commander";
 import type { BackupLocation } from "../backup/options.ts";
 import { ExitError, EXIT, errnoOf, blameUsage } from "./exit.ts";
-import { readFileSync } from "../host/files/node-files.ts";
+import { readTextFile } from "../host/files/node-text-file.ts";
 import type { CommandLine, ProcessIo } from "./command.ts";
 
 export const BACKUP_LOCATION_OPTIONS: readonly Option[] = [
@@ -17,7 +17,7 @@ export function isBackupUrl(text: string): boolean {
 export function readBackupLocation(url: string, line: CommandLine, { environment }: ProcessIo): BackupLocation {
   const file = line.text("encryption-key-file") ?? (environment["D_ENGINE_BACKUP_ENCRYPTION_KEY_FILE"] || undefined);
   if (file === undefined) return { url, encryptionKey: environment["D_ENGINE_BACKUP_ENCRYPTION_KEY"] || undefined };
-  return { url, encryptionKey: blameUsage("failed to read --encryption-key-file", () => readFileSync(file, "utf8")) };
+  return { url, encryptionKey: blameUsage("failed to read --encryption-key-file", () => readTextFile(file)) };
 }
 
 /** Reports a system error of `use` as a usage error that names the file. */

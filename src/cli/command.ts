@@ -2,7 +2,7 @@
 import type { Readable } from "node:stream";
 import { Command, InvalidArgumentError, Option, type CommanderError, type ParseOptionsResult } from "commander";
 import { EXIT, ExitError, usageError, type ExitCode } from "./exit.ts";
-import { parseBooleanFlag, parseDurationMs } from "../engine/settings/setting.ts";
+import { parseBooleanFlag, parseDurationMs } from "../options/setting-values.ts";
 import { assert } from "../core/assert.ts";
 import { formatJson } from "./json-text.ts";
 
@@ -263,7 +263,7 @@ export const OUTPUT_OPTION: Option = choiceOption("-o, --output <format>", "Outp
  * neither text nor json.
  */
 export function isJson(line: CommandLine, io: ProcessIo): boolean {
-  const output = line.text("output") ?? (io.environment["D_ENGINE_OUTPUT"] || "text");
+  const output = line.text("output") ?? (io.environment["D_ENGINE_OUTPUT"]?.trim().toLowerCase() || "text");
   if (output !== "text" && output !== "json")
     throw usageError(`D_ENGINE_OUTPUT must be text or json, not ${JSON.stringify(output)}`);
   return output === "json";

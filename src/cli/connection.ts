@@ -1,4 +1,5 @@
 /** The options that say how to reach the servers and how to authenticate, with their environment variables and prompts. */
+import { findVariables } from "../options/variables.ts";
 import { isSharedDirectory } from "../sharing/shared-directory.ts";
 import { readFileSync } from "../host/files/node-files.ts";
 import { Option } from "commander";
@@ -6,8 +7,8 @@ import { OUTPUT_OPTION, defineCommand, type CommandLine, type ProcessIo, type Cl
 import { usageError, errnoOf, blameUsage } from "./exit.ts";
 import { readPassword } from "./input.ts";
 import { CLI_TIMEOUT_MS_DEFAULT } from "./limits.ts";
-import { CLIENT_ADDRESS_DEFAULT } from "../server/limits.ts";
-import { toDurationText } from "../engine/settings/setting.ts";
+import { CLIENT_ADDRESS_DEFAULT } from "../options/limits.ts";
+import { findPathProblem, parseList, toDurationText } from "../options/setting-values.ts";
 
 /** Largest accepted --timeout: 24 hours, well within the range of a Node.js timer. */
 const CLI_TIMEOUT_MS_MAX = 86_400_000;
@@ -66,7 +67,7 @@ export function connectionOf(
   environment: ProcessIo["environment"],
   endpoints?: readonly string[],
 ): Connection {
-  const list = line.text("endpoints") ?? environment["D_ENGINE_ENDPOINTS"] ?? environment["ETCDCTL_ENDPOINTS"];
+  const list = line.text("endpoints") ?? readVariable(environment, "D_ENGINE_ENDPOINTS") ?? environment["ETCDCTL_ENDPOINTS"];
   const selected = endpoints ?? splitEndpoints(list ?? CLIENT_ADDRESS_DEFAULT);
   if (selected.length === 0) throw usageError("--endpoints must not be empty");
   return {
@@ -82,17 +83,21 @@ export function connectionOf(
  * directory. `serve` reads the same variable, but never shares its directory.
  */
 export function dataDirOf(line: CommandLine, environment: ProcessIo["environment"]): string | undefined {
-  if (line.has("data-dir")) return line.text("data-dir");
-  const { D_ENGINE_DATA_DIR: dataDir, D_ENGINE_ENDPOINTS, ETCDCTL_ENDPOINTS } = environment;
-  if (!dataDir || line.has("endpoints") || D_ENGINE_ENDPOINTS || ETCDCTL_ENDPOINTS) return undefined;
+  const hasEndpoints =
+    line.has("endpoints") || readVariable(environment, "D_ENGINE_ENDPOINTS") || environment["ETCDCTL_ENDPOINTS"];
+  const dataDir = line.text("data-dir") ?? (hasEndpoints ? undefined : findVariables(environment).get("D_ENGINE_DATA_DIR"));
+  const problem = findPathProblem(dataDir ?? "");
+  if (problem !== undefined) throw usageError(`${line.has("data-dir") ? "--data-dir" : "D_ENGINE_DATA_DIR"} ${problem}`);
+  if (dataDir === undefined || line.has("data-dir")) return dataDir;
   return isSharedDirectory(dataDir) && readTlsOptions(line, environment) === undefined ? dataDir : undefined;
 }
 
-export const splitEndpoints = (list: string): string[] =>
-  list
-    .split(",")
-    .map((endpoint) => endpoint.trim().replace(/\/$/, ""))
-    .filter((endpoint) => endpoint !== "");
+/** Drops the carriage return that a shell keeps when it reads a file with CRLF line ends. */
+function readVariable(environment: ProcessIo["environment"], name: string): string | undefined {
+  return (findVariables(environment).get(name) ?? environment[name])?.replace(/\r$/, "");
+}
+
+export const splitEndpoints = (list: string): string[] => parseList(list).map((endpoint) => endpoint.replace(/\/$/, ""));
 
 /** Returns the value of --timeout in milliseconds. */
 export function parseTimeoutMs(line: CommandLine, defaultMs: number = CLI_TIMEOUT_MS_DEFAULT): number {
@@ -108,7 +113,8 @@ function readTlsOptions(line: CommandLine, environment: ProcessIo["environment"]
     const file = fromFlag ?? environment[variable];
     if (file === undefined || file === "") return undefined;
     const source = fromFlag === undefined ? variable : `--${option}`;
-    return blameUsage(`${source}: failed to read ${file}`, () => readFileSync(file), errnoOf);
+    // What was given as the key's file may be the key.
+    return blameUsage(`${source}: failed to read ${option === "key" ? "the file" : file}`, () => readFileSync(file), errnoOf);
   };
   const [ca, cert, key] = ["cacert", "cert", "key"].map(read);
   const skipsVerification = line.flag("insecure-skip-tls-verify");
@@ -125,7 +131,8 @@ type CliCredentials = { readonly token: string } | { readonly name: string; read
  * variables. Throws ExitError (usage), whose message never includes a secret.
  */
 export function resolveCliCredentials(line: CommandLine, environment: ProcessIo["environment"]): CliCredentials | undefined {
-  const readEnv = (...names: readonly string[]): string | undefined => names.map((name) => environment[name]).find(Boolean);
+  const readEnv = (...names: readonly string[]): string | undefined =>
+    names.map((name) => readVariable(environment, name)).find(Boolean);
   const fromFlags = { user: line.text("user"), token: line.text("token") ?? line.text("auth-jwt-token") };
   const hasFlags = fromFlags.user !== undefined || fromFlags.token !== undefined;
   const user = hasFlags ? fromFlags.user : readEnv("D_ENGINE_USER", "ETCDCTL_USER");

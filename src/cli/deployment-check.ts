@@ -16,9 +16,9 @@ import { isPostgresUrl } from "../postgres/connection.ts";
 import { Database } from "../postgres/database.ts";
 import { createOutboxTable, prepareOutboxTable } from "../postgres/outbox-schema.ts";
 import { checkTableSchema, readUrlParameter } from "../postgres/sql-table.ts";
-import { resolveOptions } from "../engine/options/resolve-options.ts";
-import { withEnvironment } from "../engine/settings/with-environment.ts";
 import { systemErrorCode } from "../host/best-effort.ts";
+import { resolveOptions } from "../options/resolve-options.ts";
+import { withEnvironment } from "../options/with-environment.ts";
 
 /** Checks that run at the same time publish their addresses under this cluster ID. */
 const CHECK_CLUSTER_ID = "0000000000000000";

@@ -1,6 +1,6 @@
 /** The CLI's exit statuses, and the error that carries one. */
 import { isPermissionDeniedError, isAuthFailedError, isInvalidTokenError } from "../wire/auth-errors.ts";
-import { SettingError } from "../engine/settings/setting.ts";
+import { SettingError } from "../options/setting.ts";
 import { EngineError, messageOf } from "../errors.ts";
 import { RpcError, GrpcStatus } from "../rpc/index.ts";
 

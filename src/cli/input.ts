@@ -3,8 +3,9 @@ import { createInterface } from "node:readline";
 import { addAbortSignal, type Readable } from "node:stream";
 import { setImmediate } from "node:timers/promises";
 import type { ReadStream } from "node:tty";
+import { decodeTypedText } from "../host/text.ts";
 import type { ProcessIo } from "./command.ts";
-import { EXIT, ExitError, usageError } from "./exit.ts";
+import { blameUsage, EXIT, ExitError, usageError } from "./exit.ts";
 
 /** Maximum size of a value read from standard input. No server accepts a larger request. */
 const STDIN_BYTES_MAX = 64 << 20;
@@ -55,7 +56,8 @@ export async function readPassword(io: ProcessIo, prompt: string): Promise<strin
   if (isInteractive) stdin.setRawMode?.(true);
   try {
     if (isInteractive) io.printStderr(`${prompt}:`);
-    const password = (await readLine(stdin, isInteractive, io.signal)).replace(/\r$/, "");
+    const line = await readLine(stdin, isInteractive, io.signal);
+    const password = blameUsage(prompt, () => decodeTypedText(line)).replace(/\r$/, "");
     if (password === "")
       throw usageError(isInteractive ? "password must not be empty" : `expected the ${prompt} on standard input`);
     return password;
@@ -76,14 +78,14 @@ async function stopReading(stdin: Readable): Promise<void> {
   await setImmediate();
 }
 
-function readLine(stdin: Readable, isInteractive: boolean, signal: AbortSignal): Promise<string> {
-  if (stdin.readableEnded) return Promise.resolve("");
+function readLine(stdin: Readable, isInteractive: boolean, signal: AbortSignal): Promise<Uint8Array> {
+  if (stdin.readableEnded) return Promise.resolve(new Uint8Array());
   return new Promise((resolve, reject) => {
     const line: number[] = [];
     const finish = (error?: Error): void => {
       stdin.off("data", onData).off("end", finish).off("error", finish).pause();
       signal.removeEventListener("abort", interrupt);
-      if (error === undefined) resolve(Buffer.from(line).toString());
+      if (error === undefined) resolve(Uint8Array.from(line));
       else reject(error);
     };
     const interrupt = (): void => finish(new ExitError(EXIT.unavailable, "interrupted"));

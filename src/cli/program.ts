@@ -4,7 +4,7 @@
  */
 import { promptCommands } from "./commands/index.ts";
 import { CliCommand, type ProcessIo } from "./command.ts";
-import { isEtcdCommandLine } from "./config/settings.ts";
+import { isEtcdCommandLine } from "../options/server-settings.ts";
 import type { ExitCode } from "./exit.ts";
 import { withPassword, DATA_DIR_OPTION, REQUEST_OPTIONS, dataDirOf } from "./connection.ts";
 import { runCommand } from "./run-command.ts";

@@ -10,6 +10,7 @@ import {
   type CommandOutcome,
 } from "./command.ts";
 import { EXIT, toExitError, type ExitCode, usageError } from "./exit.ts";
+import { findVariables } from "../options/variables.ts";
 import { maskPostgresPasswords } from "../postgres/connection.ts";
 
 /** The verbs of read-only commands, for which a lost response cannot hide an applied change. */
@@ -33,6 +34,7 @@ export async function runCommand(
   try {
     const { command, line } = root.parseLine(args);
     selected = command;
+    await checkVariables(io);
     // Validate the output format up front, so that a command never does its work and then fails to
     // print the result.
     if (command.options.includes(OUTPUT_OPTION)) isJson(line, io);
@@ -48,6 +50,12 @@ export async function runCommand(
     else io.printStderr(error.command.helpInformation().trimEnd());
     return error.code;
   }
+}
+
+/** A mistyped D_ENGINE_ENDPOINTS would send a write to another cluster. */
+async function checkVariables({ environment }: ProcessIo): Promise<void> {
+  const variables = findVariables(environment);
+  if (variables.size > 0) (await import("../options/variable-names.ts")).checkVariableNames(variables.keys());
 }
 
 function withHint({ message, command }: ParseError): string {

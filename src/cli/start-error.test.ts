@@ -4,7 +4,7 @@ import { existsSync, mkdirSync, readdirSync, writeFileSync } from "node:fs";
 import path from "node:path";
 import { test } from "node:test";
 import { EngineError } from "../errors.ts";
-import { SETTINGS } from "./config/settings.ts";
+import { SETTINGS } from "../options/server-settings.ts";
 import { EXIT, ExitError } from "./exit.ts";
 import { translateOptionNames, toStartupError } from "./start-error.ts";
 import { ETCD_FLAGS } from "./test/etcd-flags.ts";
@@ -66,10 +66,10 @@ test("a data directory that is a file is rejected, with its path in the error", 
 });
 
 test("etcd's duration flags accept every Go duration that is not negative, and an error names its flag", async () => {
-  const durations = SETTINGS.filter(({ kind }) => kind === "duration" || kind === "milliseconds");
+  const durations = SETTINGS.filter(({ kind }) => kind === "duration");
   const names = [...durations.flatMap(({ name, aliases = [] }) => [name, ...aliases]), "auto-compaction-retention"];
   assert.ok(names.includes("warning-unary-request-duration"));
-  const base = ["config", "check", "--data-dir", temporaryDirectory(), "--peer-listen", "http://127.0.0.1:2380"];
+  const base = ["config", "check", "--data-dir", temporaryDirectory(), "--listen-peer-urls", "http://127.0.0.1:2380"];
   for (const name of names) {
     const isEtcdDuration = ETCD_FLAGS.some((flag) => flag.name === name && flag.kind === "duration");
     const backup = name.startsWith("backup-") ? ["--backup-url", "s3://bucket/prefix"] : [];

@@ -1,6 +1,6 @@
 /** Translates engine errors for the operator of `serve`, replacing API option names with setting names. */
-import { MEMBER_SETTINGS } from "../engine/settings/member-settings.ts";
-import { settingName } from "../engine/settings/setting.ts";
+import { MEMBER_SETTINGS } from "../options/member-settings.ts";
+import { spellOption } from "../options/option-names.ts";
 import { EngineError } from "../errors.ts";
 import { EXIT, ExitError, toExitError } from "./exit.ts";
 
@@ -36,11 +36,13 @@ const OPTION_TO_SETTING: readonly (readonly [option: RegExp, setting: string])[]
 /** Replaces option names in `text` with the corresponding setting names. */
 export function translateOptionNames(text: string): string {
   const translated = text.replaceAll(MEMBER_OPTION, (option) => {
-    const names = [settingName(option), `${settingName(option)}-file`];
+    const names = [spellOption(option, "flag").slice(2)];
     const setting = MEMBER_SETTINGS.find(({ name, isSecret }) => names.includes(name) && isSecret !== true);
     if (setting === undefined) return option;
     // The range that follows has no unit.
-    return setting.kind === "duration" && text.startsWith(`${option}:`) ? `${setting.name}, in milliseconds` : setting.name;
+    return setting.kind === "duration" && setting.bareUnitMs === undefined && text.startsWith(`${option}:`)
+      ? `${setting.name}, in milliseconds`
+      : setting.name;
   });
   return OPTION_TO_SETTING.reduce((result, [option, setting]) => result.replace(option, setting), translated);
 }

@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { test, type TestContext } from "node:test";
-import { withEnvironment } from "../engine/settings/with-environment.ts";
+import { withEnvironment } from "../options/with-environment.ts";
 import { openCluster, until } from "../features/queues/test/queue-fixture.ts";
 import type { LogRecord } from "./settings.ts";
 import { workControlOf } from "./work-control.ts";

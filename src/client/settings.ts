@@ -2,6 +2,7 @@
 import { invalidArgument } from "../errors.ts";
 import { emitProcessWarning } from "../host/process/node-process.ts";
 import type { Consistency } from "../protocol/public-types.ts";
+import { FEATURE_TTL_MS_DEFAULT } from "./limits.ts";
 import { toLogFunction, type LogOption, type LogRecord } from "./logger.ts";
 
 /**
@@ -9,6 +10,13 @@ import { toLogFunction, type LogOption, type LogRecord } from "./logger.ts";
  * and replacing a hung leader takes up to two timeouts.
  */
 const SAFE_TTL_ELECTION_TIMEOUTS = 4;
+/** The default TTL also outlasts a second round, after a split vote. */
+const LEASE_TTL_ELECTION_TIMEOUTS = 7;
+
+/** Returns the default of `leaseTtlMs`. */
+export function defaultLeaseTtlMs(electionTimeoutMs = 0): number {
+  return Math.max(FEATURE_TTL_MS_DEFAULT, Math.ceil(LEASE_TTL_ELECTION_TIMEOUTS * electionTimeoutMs));
+}
 
 export type { LogRecord };
 
@@ -65,6 +73,8 @@ export interface ClientSettings {
   readonly scanPageBytes: number;
   /** Minimum TTL of a kept-alive lease. */
   readonly minKeepAliveTtlMs: number;
+  /** The member's, which the default TTL of leases follows. Undefined if it has not said. */
+  readonly electionTimeoutMs?: number | undefined;
   readonly releaseOnExit: boolean;
   readonly log: ((record: LogRecord) => void) | undefined;
   /** False if another client logs the changes of the same node. */

@@ -33,7 +33,8 @@ async function followAdvice<T extends object>(
 
 test("the advice of Engine.open() about its options leads to an open engine", async () => {
   const listen = (await freeAddresses(["a"]))["a"]!;
-  const open = (options: Partial<EngineOptions>): Promise<Engine> => Engine.open({ dataDir: "memory:", ...QUICK, ...options });
+  const open = (options: Partial<EngineOptions>): Promise<Engine> =>
+    Engine.open({ dataDir: "memory:", bootstrap: true, ...QUICK, ...options });
   const wildcard = { listen: listen.replace("127.0.0.1", "0.0.0.0"), advertise: listen };
   const check = (...args: [Partial<EngineOptions>, RegExp, ...Partial<EngineOptions>[]]): Promise<void> =>
     followAdvice(open, ...args);
@@ -53,7 +54,7 @@ test("the advice of Engine.open() about its options leads to an open engine", as
     peer: { listen, joinKey: JOIN_KEY },
   });
   await check({ peer: { listen, joinKey: "short" } }, /openssl rand -hex 32/, { peer: { listen, joinKey: `${JOIN_KEY}\n` } });
-  await check({ heartbeatMs: 1_000 }, /at least three times heartbeatMs/, { electionTimeoutMs: 3_000 });
+  await check({ heartbeatMs: 1_000, electionTimeoutMs: 1_000 }, /at least three times heartbeatMs/, { electionTimeoutMs: 3_000 });
 });
 
 test("the advice of Engine.open() about bootstrapping and data directories leads to an open engine", async () => {
@@ -73,9 +74,16 @@ test("the advice of Engine.open() about bootstrapping and data directories leads
     /listen on that address, or set peer.advertise.*omit `bootstrap`/,
     { peer },
     { peer: { listen: c, advertise: a } },
-    { bootstrap: undefined },
+    { bootstrap: true },
   );
-  await check({ peer, ifWiped: "replace" }, /`join`.*start once without ifWiped/, { join: [b] }, { ifWiped: undefined });
+  await check({ peer }, /describe no cluster.*set `bootstrap` to true/, { bootstrap: true }, { join: [b] });
+  await check({ peer, join: [a] }, /no cluster can ever form/, { join: [b] }, { join: undefined, bootstrap: true });
+  await check(
+    { peer, ifWiped: "replace" },
+    /`join`.*start once without ifWiped/,
+    { join: [b] },
+    { ifWiped: undefined, bootstrap: true },
+  );
   const dataDir = `${directory}/kept`;
   await (await open({ dataDir, name: "a" })).close();
   await check(
@@ -84,6 +92,10 @@ test("the advice of Engine.open() about bootstrapping and data directories leads
     { name: "a" },
     { dataDir: `${directory}/own` },
   );
+  const emptyDir = { dataDir: `${directory}/empty` };
+  const joining = { dataDir, name: "a", peer, join: [b] };
+  await check(joining, /cluster of its own.*use an empty directory.*remove `join`/, emptyDir, { join: undefined });
+  await check({ ...joining, join: undefined, bootstrap }, /omit the list/, { bootstrap: undefined }, { bootstrap: { a } });
   const unformed = { dataDir: `${directory}/unformed`, name: "a", peer };
   await (await open({ ...unformed, bootstrap })).close();
   await assert.rejects(open({ ...unformed, bootstrap: { a } }), /empty the directory/);

@@ -14,7 +14,7 @@ import { openAttachedPort } from "../node/threads/attached-port.ts";
 import { attachAuditLog } from "./audit/audit-writer.ts";
 import type { Engine } from "./engine.ts";
 import { internalsOf } from "./engine-internals.ts";
-import type { EngineSettings } from "./options/resolve-options.ts";
+import type { EngineSettings } from "../options/resolve-options.ts";
 import { openEmbeddedEngine } from "./embedded-engine.ts";
 
 /** The handle that another thread passes to attachEngine: plain data plus ports that must be transferred. */

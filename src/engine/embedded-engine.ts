@@ -2,13 +2,14 @@
  * The embedded engine: a client (client-core.ts) of a member on this machine, plus what only such a client has: reads from shared
  * memory, authorization, the audit log, certificates and metrics. Its port decides where the node runs, and stops it.
  */
+import { defaultLeaseTtlMs } from "../client/settings.ts";
 import type { Clock } from "../host/time/clock.ts";
 import { createNodeRandom } from "../host/node-random.ts";
 import type { Random } from "../host/random.ts";
 import type { FromNode, Opened } from "../protocol/messages.ts";
 import { AUDIT_FLUSH_MS_MAX, createAuditLog } from "./audit/audit-writer.ts";
 import type { EngineCloseOptions, Engine } from "./engine.ts";
-import type { EngineSettings } from "./options/resolve-options.ts";
+import type { EngineSettings } from "../options/resolve-options.ts";
 import { ClientAddresses } from "./client-addresses.ts";
 import { exposeInternals, internalsOf } from "./engine-internals.ts";
 import { engineMetrics } from "./metrics/engine-metrics.ts";
@@ -111,7 +112,7 @@ export class EmbeddedEngine extends NodeClient implements Engine {
       clock,
       random,
       timeoutMs: settings.timeoutMs,
-      leaseTtlMs: settings.leaseTtlMs,
+      leaseTtlMs: settings.leaseTtlMs ?? defaultLeaseTtlMs(settings.electionTimeoutMs),
       log: settings.log && (({ level, message, fields }) => status.log(level, message, fields)),
       usesAuth: () => status.node.isAuthEnabled === true,
       prepareToStop: () => context.calls.send({ kind: "prepareToStop" }),

@@ -8,7 +8,7 @@ import type { ClientAddresses } from "./client-addresses.ts";
 import type { Engine } from "./engine.ts";
 import type { Scope } from "../client/scope/scope.ts";
 import type { AuthCache } from "./auth/auth-cache.ts";
-import type { EngineSettings } from "./options/resolve-options.ts";
+import type { EngineSettings } from "../options/resolve-options.ts";
 import type { ClientCore } from "../client/client-core.ts";
 import type { ScrapedMetrics } from "./feature-metrics.ts";
 

@@ -209,7 +209,7 @@ test("Engine.open rejects contradictory or missing options", async () => {
   const invalid = { code: "INVALID_ARGUMENT" };
   await assert.rejects(Engine.open({ dataDir: "" }), invalid);
   await assert.rejects(Engine.open({ dataDir: "memory:", datadir: "x" } as EngineOptions), invalid);
-  await assert.rejects(Engine.open({ dataDir: "memory:", heartbeatMs: 500 }), invalid);
+  await assert.rejects(Engine.open({ dataDir: "memory:", heartbeatMs: 500, electionTimeoutMs: 1_000 }), invalid);
   await assert.rejects(Engine.open({ dataDir: "memory:", peer: { listen: "0.0.0.0:0" } }), invalid);
   await assert.rejects(Engine.open({ dataDir: "memory:", peer: { listen: "192.0.2.1:2380" } }), invalid);
   await assert.rejects(

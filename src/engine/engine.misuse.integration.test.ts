@@ -11,7 +11,7 @@ import { Engine, EngineError, type EngineOptions, type Watch } from "../index.ts
 import { openInlineNode } from "../node/threads/inline-port.ts";
 import { createInlineEnvironment } from "../node/real-environment.ts";
 import { openEmbeddedEngine, type EmbeddedEngine } from "./embedded-engine.ts";
-import { resolveOptions } from "./options/resolve-options.ts";
+import { resolveOptions } from "../options/resolve-options.ts";
 
 const INVALID = { code: "INVALID_ARGUMENT" };
 

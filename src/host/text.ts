@@ -29,3 +29,13 @@ export function decodeJson(bytes: Uint8Array): object | undefined {
     return undefined;
   }
 }
+
+/**
+ * Decodes text that a person has saved, without its byte order mark. Throws a TypeError that names the encoding. UTF-16
+ * without a mark is valid UTF-8, but is full of NUL characters.
+ */
+export function decodeTypedText(bytes: Uint8Array): string {
+  const text = bytes.includes(0) ? undefined : decodeText(bytes);
+  if (text === undefined) throw new TypeError("it is not UTF-8 text; save it as UTF-8, not as UTF-16 or Latin-1");
+  return text.replace(/^\uFEFF/, "");
+}

@@ -342,9 +342,12 @@ test("a single-member cluster opened without a listener can add one later", asyn
     const second = await Engine.open({ dataDir, thread: "inline", peer: { listen: cluster.bootstrap["n1"]! } });
     assert.equal((await second.get("a"))?.text(), "1");
     for await (const { members } of second.watchMembers()) if (members[0]?.peerAddress === cluster.bootstrap["n1"]) break;
-    await assert.rejects(Engine.open({ dataDir: "memory:", thread: "inline", peer: { listen: cluster.bootstrap["n1"]! } }), {
-      code: "IN_USE",
-    });
+    await assert.rejects(
+      Engine.open({ dataDir: "memory:", thread: "inline", bootstrap: true, peer: { listen: cluster.bootstrap["n1"]! } }),
+      {
+        code: "IN_USE",
+      },
+    );
     await second.close();
     const listen = cluster.bootstrap["n1"]!;
     const third = await Engine.open({ dataDir, thread: "inline", peer: { listen, advertise: "n1.test:2380", insecure: true } });
@@ -368,7 +371,7 @@ test("a member logs that its machine's address has changed", async (context) => 
   context.after(() => cluster.destroy());
   const dataDir = cluster.dataDir("n1");
   const peer = { listen: cluster.bootstrap["n1"]!, advertise: "10.9.9.9:2380", insecure: true } as const;
-  await (await Engine.open({ dataDir, thread: "inline", peer })).close();
+  await (await Engine.open({ dataDir, thread: "inline", peer, bootstrap: true })).close();
   // Make the directory look as if its machine had the address 10.9.9.9.
   const files = createNodeFileSystem({ sync: true });
   const identity = decodeIdentity(loadIdentity(files, dataDir)!);

@@ -8,7 +8,7 @@ import { closeSync, constants, openSync, readdirSync, readFileSync, rmSync, writ
 import { join } from "node:path";
 import { test } from "node:test";
 import { openEmbeddedEngine, type EmbeddedEngine } from "../engine/embedded-engine.ts";
-import { resolveOptions } from "../engine/options/resolve-options.ts";
+import { resolveOptions } from "../options/resolve-options.ts";
 import { createNodeClock } from "../host/time/node-clock.ts";
 import { Engine, EngineError, type EngineOptions } from "../index.ts";
 import { openDiskStorage } from "../storage/thread/disk-storage.ts";

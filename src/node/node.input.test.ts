@@ -1,7 +1,7 @@
 /** Tests when the iteration for a call runs. */
 import assert from "node:assert/strict";
 import { test, type TestContext } from "node:test";
-import { resolveOptions } from "../engine/options/resolve-options.ts";
+import { resolveOptions } from "../options/resolve-options.ts";
 import { Node } from "./node.ts";
 import { createInlineEnvironment } from "./real-environment.ts";
 

@@ -13,8 +13,8 @@ import type { ProcessListenerOptions } from "../node/threads/process-listener.ts
 import { openNodeThread, preloadNodeThread } from "../node/threads/thread-port.ts";
 import type { Engine } from "../engine/engine.ts";
 import type { EmbeddedEngine } from "../engine/embedded-engine.ts";
-import type { EngineOptions } from "../engine/options/engine-options.ts";
-import { resolveOptions, type ResolvedOptions } from "../engine/options/resolve-options.ts";
+import type { EngineOptions } from "../options/engine-options.ts";
+import { resolveOptions, type ResolvedOptions } from "../options/resolve-options.ts";
 import { internalsOf } from "../engine/engine-internals.ts";
 import type { LocalMember } from "../member/member.ts";
 import type { RunningNode } from "../member/running-node.ts";

@@ -22,7 +22,7 @@ import { openStorage } from "../storage/thread/disk-client.ts";
 import { openInlineDisk } from "../storage/thread/disk-thread.ts";
 import { throwIfCallAborted } from "../client/calls/client-context.ts";
 import { checkNumber, checkOptions, checkSignal } from "../client/validation.ts";
-import { resolveDirectory } from "../engine/options/resolve-options.ts";
+import { resolveDirectory } from "../options/data-dir.ts";
 import type { Revision } from "../client/kv.ts";
 import { readMemberIdentity } from "../member/member-identity.ts";
 import type { RecoverOptions, RecoverResult } from "./restore-options.ts";

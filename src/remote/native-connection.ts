@@ -2,6 +2,7 @@
  * A member connection that speaks d-engine's own protocol (wire/proto/d_engine_remote.proto),
  * independent of sockets.
  */
+import { ELECTION_TIMEOUT_MS_DEFAULT } from "../core/limits.ts";
 import { assert } from "../core/assert.ts";
 import { REMOTE_REQUEST_WAIT_MS_MAX } from "../wire/limits.ts";
 import {
@@ -107,7 +108,8 @@ class NativeConnection extends ConnectionEmitter implements MemberConnection, Ca
       if (response.kind === "hello" || response.kind === "status") this.status = checkStatus(response.status);
       if (response.kind === "hello") {
         const { maxMessageBytes, maxRequestBytes, maxTxnOps, maxResponseBytes, minKeepAliveTtlMs } = response.limits;
-        this.limits = { maxMessageBytes, maxRequestBytes, maxTxnOps, maxResponseBytes, minKeepAliveTtlMs };
+        const { electionTimeoutMs = ELECTION_TIMEOUT_MS_DEFAULT } = response.limits;
+        this.limits = { maxMessageBytes, maxRequestBytes, maxTxnOps, maxResponseBytes, minKeepAliveTtlMs, electionTimeoutMs };
         checkTypes("number", [...Object.values(this.limits), response.leaderlessMs]);
         this.leaderlessMs = response.leaderlessMs;
         this.user = response.user ?? "";

@@ -17,7 +17,7 @@ import type { Client } from "../client/client.ts";
 import type { Consistency } from "../client/kv.ts";
 import type { LogOption } from "../client/logger.ts";
 import { warnIfTtlIsShort, callLogger, type LogRecord } from "../client/settings.ts";
-import { CALL_TIMEOUT_MS_DEFAULT, CLOSE_TIMEOUT_MS_MAX, FEATURE_TTL_MS_DEFAULT } from "../client/limits.ts";
+import { CALL_TIMEOUT_MS_DEFAULT, CLOSE_TIMEOUT_MS_MAX } from "../client/limits.ts";
 import { invalidArgument, blameArgument } from "../errors.ts";
 import { TIMER_MS_MAX } from "../host/time/clock.ts";
 import { parseEndpoint } from "../rpc/grpc/address.ts";
@@ -104,8 +104,8 @@ export interface ConnectOptions {
   readonly timeoutMs?: number | undefined;
   /**
    * The default `leaseTtlMs` of locks, elections, tasks, distributions, presence keys and queue workers, and so the longest
-   * wait for the work of a process that was killed. It does not apply to keys. Default: 10,000. Less than 4,000 causes a
-   * warning, because healthy holders can then lose their work in a failover.
+   * wait for the work of a process that was killed. It does not apply to keys. Default: 10,000, or seven of the member's election
+   * timeouts if that is more. Less than 4,000 causes a warning, because healthy holders can then lose their work in a failover.
    */
   readonly leaseTtlMs?: number | undefined;
   /**
@@ -138,7 +138,7 @@ export interface ConnectSettings extends DefaultedSettings, Pick<ConnectOptions,
 type DefaultedSettings = {
   readonly [Name in Exclude<keyof ConnectOptions, OptionalSetting | "tls">]: NonNullable<ConnectOptions[Name]>;
 };
-type OptionalSetting = "auth" | "signal" | "handleSignals" | "closeTimeoutMs";
+type OptionalSetting = "auth" | "signal" | "handleSignals" | "closeTimeoutMs" | "leaseTtlMs";
 
 const OPTIONS: ReadonlySet<string> = new Set([
   "endpoints",
@@ -175,7 +175,7 @@ export function resolveConnectOptions(input: ConnectOptions | string): ConnectSe
       "endpoints",
       `must be an array of 1 to ${CONNECT_ENDPOINTS_MAX} addresses, got ${describeValue(endpoints)}`,
     );
-  const { tls, auth, log, signal, handleSignals, closeTimeoutMs } = given;
+  const { tls, auth, log, signal, handleSignals, closeTimeoutMs, leaseTtlMs } = given;
   const {
     discoverMembers = true,
     protocol = "auto",
@@ -184,7 +184,6 @@ export function resolveConnectOptions(input: ConnectOptions | string): ConnectSe
     waitForServerMs = 0,
     timeoutMs = CALL_TIMEOUT_MS_DEFAULT,
     pingTimeoutMs = PING_TIMEOUT_MS_DEFAULT,
-    leaseTtlMs = FEATURE_TTL_MS_DEFAULT,
     releaseOnExit = true,
     thread = "worker",
   } = given;
@@ -195,14 +194,14 @@ export function resolveConnectOptions(input: ConnectOptions | string): ConnectSe
   checkNumber(waitForServerMs, "waitForServerMs", { min: 0, max: Infinity, integer: false });
   checkTimeout(timeoutMs);
   checkNumber(pingTimeoutMs, "pingTimeoutMs", { min: 10, max: TIMER_MS_MAX });
-  checkLeaseTiming({ ttlMs: leaseTtlMs, maxAppLagMs: undefined }, 1);
+  if (leaseTtlMs !== undefined) checkLeaseTiming({ ttlMs: leaseTtlMs, maxAppLagMs: undefined }, 1);
   checkFlag(releaseOnExit, "releaseOnExit");
   checkChoice(thread, "thread", ["worker", "inline"]);
   checkLog(log);
   checkSignal(signal);
   checkFlag(handleSignals, "handleSignals");
   checkNumber(closeTimeoutMs, "closeTimeoutMs", { min: 0, max: CLOSE_TIMEOUT_MS_MAX, integer: false });
-  warnIfTtlIsShort(leaseTtlMs, ELECTION_TIMEOUT_MS_DEFAULT, log);
+  if (leaseTtlMs !== undefined) warnIfTtlIsShort(leaseTtlMs, ELECTION_TIMEOUT_MS_DEFAULT, log);
   return {
     discoverMembers,
     protocol,

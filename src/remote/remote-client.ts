@@ -29,7 +29,7 @@ import type { Dial, MemberConnection } from "./routing/member-connection.ts";
 import { Router, type RouterListener } from "./routing/router.ts";
 import { ClientCore } from "../client/client-core.ts";
 import { createOperations } from "../client/operations.ts";
-import type { ClientSettings } from "../client/settings.ts";
+import { defaultLeaseTtlMs, type ClientSettings } from "../client/settings.ts";
 import { REMOTE_CLOSE_DRAIN_MS } from "./limits.ts";
 import type { FeatureHost } from "../client/scope/scope.ts";
 import type { Calls } from "../client/calls/calls.ts";
@@ -226,7 +226,7 @@ class RemotePort implements RouterListener {
       clock,
       random,
       timeoutMs: this.#settings.timeoutMs,
-      leaseTtlMs: this.#settings.leaseTtlMs,
+      leaseTtlMs: this.#settings.leaseTtlMs ?? defaultLeaseTtlMs(context.settings.electionTimeoutMs),
       log: this.#settings.hasLog ? this.#settings.log : undefined,
       declarations: this.#host.declarations,
       usesAuth: () => this.#settings.auth !== undefined || this.#settings.tls.cert !== undefined,

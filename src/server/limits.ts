@@ -27,8 +27,6 @@ export const JSON_EXPANSION_FACTOR = 2;
  * which a client resumes current.
  */
 export const HTTP_WATCH_PROGRESS_MS = 15_000;
-/** The largest accepted value of `maxConcurrentStreams`. */
-export const CONCURRENT_STREAMS_CEILING = 1_000_000;
 /** Maximum number of threads per server, and so the largest accepted value of `serverThreads`. */
 export const SERVER_THREADS_MAX = 32;
 /** Minimum and maximum token TTL, in milliseconds. */
@@ -37,21 +35,10 @@ export const TOKEN_TTL_MS_RANGE = { min: 1_000, max: 31_536_000_000 } as const;
 /** Maximum size of a call to a mounted dashboard. A value of the default maximum size takes half of this as base64. */
 export const DASHBOARD_BODY_BYTES_MAX: number = 4 << 20;
 
-/** The same port as etcd's. The CLI connects there too. */
-export const CLIENT_PORT_DEFAULT = 2379;
-export const CLIENT_ADDRESS_DEFAULT: string = `127.0.0.1:${CLIENT_PORT_DEFAULT}`;
 /** A client's message may exceed the engine's maximum request size by this much, as in etcd. */
 export const GRPC_OVERHEAD_BYTES = 524_288;
 /** Each connection holds a file descriptor and buffers. */
 export const CONNECTIONS_DEFAULT = 20_000;
-/** A client multiplexes all its calls on one connection. */
-export const CONCURRENT_STREAMS_DEFAULT = 10_000;
-/** The same default as etcd's. */
-export const WATCH_PROGRESS_NOTIFY_MS_DEFAULT = 600_000;
-
-// auth/auth-options.ts
-/** Default TTL of an auth token. Same default as etcd. */
-export const TOKEN_TTL_MS_DEFAULT = 300_000;
 
 // auth/authenticator.ts
 /** Retry interval if no quorum confirmed that auth is disabled, so that not every call waits during a quorum loss. */

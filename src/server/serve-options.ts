@@ -3,9 +3,9 @@ import { resolveAuthOptions, type AuthOptions, type ResolvedAuthOptions, type Wi
 import { checkChoice, checkFlag, checkNumber, checkOptions, describeValue } from "../client/validation.ts";
 import { availableParallelism } from "node:os";
 import { createSecureContext, type TlsOptions as NodeTlsOptions } from "node:tls";
-import { readCertificate, type Certificate, type CertificateSource } from "../engine/certificates/certificate.ts";
-import { checkCertNames, checkCertUris } from "../engine/certificates/peer-certificate.ts";
-import { computeMemoryLimits } from "../engine/options/memory-budget.ts";
+import { readCertificate, type Certificate, type CertificateSource } from "../host/tls/certificate.ts";
+import { checkCertNames, checkCertUris } from "../options/peer-certificate.ts";
+import { computeMemoryLimits } from "../options/memory-budget.ts";
 import { invalidArgument, blameArgument } from "../errors.ts";
 import { certificateRules, type CertificateRules } from "../host/tls/certificate-rules.ts";
 import { TIMER_MS_MAX } from "../host/time/clock.ts";
@@ -13,16 +13,13 @@ import { usableMemory } from "../host/memory/node-memory.ts";
 import { HTTP2_LIMITS } from "../rpc/index.ts";
 import { validateAdvertisedUrls } from "./advertised-urls.ts";
 import { isLocalListenAddress, parseListenAddress, type ListenAddress } from "./listen-addresses.ts";
+import { SERVER_THREADS_MAX, SERVER_THREADS_DEFAULT_MAX, CONNECTIONS_DEFAULT, GRPC_OVERHEAD_BYTES } from "./limits.ts";
 import {
   CONCURRENT_STREAMS_CEILING,
-  SERVER_THREADS_MAX,
-  SERVER_THREADS_DEFAULT_MAX,
   CLIENT_ADDRESS_DEFAULT,
   CONCURRENT_STREAMS_DEFAULT,
-  CONNECTIONS_DEFAULT,
-  GRPC_OVERHEAD_BYTES,
   WATCH_PROGRESS_NOTIFY_MS_DEFAULT,
-} from "./limits.ts";
+} from "../options/limits.ts";
 import { findTracing } from "../host/telemetry/node-tracing.ts";
 import { REQUEST_BYTES_MAX } from "../core/limits.ts";
 

@@ -3,7 +3,7 @@
  * clients, d-engine clients, curl and Prometheus. The server owns its sockets and threads. The
  * caller owns the engine, which stays open when the server closes.
  */
-import type { Certificate } from "../engine/certificates/certificate.ts";
+import type { Certificate } from "../host/tls/certificate.ts";
 import type { CertificateHandle } from "../engine/certificates/certificate-manager.ts";
 import type { Engine } from "../engine/engine.ts";
 import { canAttach } from "../engine/attached-engine.ts";

@@ -3,7 +3,7 @@ import { CALL_BATCH_BYTES_MAX } from "../client/limits.ts";
 import type { LogRecord } from "../client/settings.ts";
 import { openEmbeddedEngine, type EmbeddedEngine } from "../engine/embedded-engine.ts";
 import { internalsOf, type EngineInternals } from "../engine/engine-internals.ts";
-import type { EngineSettings } from "../engine/options/resolve-options.ts";
+import type { EngineSettings } from "../options/resolve-options.ts";
 import { openProcessConnection, type ProcessConnectionOptions } from "../remote/local/process-connection.ts";
 import { CLIENT_SESSION } from "../wire/remote-protocol.ts";
 import { compareNodeOptions, type OptionsOfProcess } from "./node-options.ts";

@@ -4,7 +4,7 @@
  */
 import { dirname } from "node:path";
 import { MessageChannel, Worker, type MessagePort } from "node:worker_threads";
-import type { EngineOptions } from "../engine/options/engine-options.ts";
+import type { EngineOptions } from "../options/engine-options.ts";
 import { messageOf } from "../errors.ts";
 import { type Exit, type ExitSteps } from "../host/process/node-exit.ts";
 import { releaseLocksAtExit } from "../storage/data-directory-lock.ts";

@@ -7,7 +7,7 @@ import { closeSync, constants, existsSync, fchmodSync, lstatSync, openSync, rmdi
 import { dirname } from "node:path";
 import type { LocalMember } from "../member/member.ts";
 import { openMember, type MemberHost } from "../open/open-engine.ts";
-import type { ResolvedOptions } from "../engine/options/resolve-options.ts";
+import type { ResolvedOptions } from "../options/resolve-options.ts";
 import { EngineError } from "../errors.ts";
 import { addExitHandler, type Exit, type ExitSteps } from "../host/process/node-exit.ts";
 import { ownProcessKey } from "../host/process/node-process-identity.ts";
@@ -128,8 +128,8 @@ export async function openHost(
   { standby, onElected, closeClaim }: HostContext = {},
 ): Promise<LocalMember> {
   const { node, settings } = resolved;
-  const { maxRequestBytes, maxTxnOps, maxResponseBytes, minKeepAliveTtlMs } = settings;
-  const limits = { maxRequestBytes, maxTxnOps, maxResponseBytes, minKeepAliveTtlMs };
+  const { maxRequestBytes, maxTxnOps, maxResponseBytes, minKeepAliveTtlMs, electionTimeoutMs } = settings;
+  const limits = { maxRequestBytes, maxTxnOps, maxResponseBytes, minKeepAliveTtlMs, electionTimeoutMs };
   const description = {
     pid: process.pid,
     processKey: ownProcessKey(),

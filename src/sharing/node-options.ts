@@ -1,65 +1,21 @@
 /** Compares the options of an attaching process with those of the process that runs the node. */
 import type { LogRecord } from "../client/settings.ts";
-import type { EngineOptions } from "../engine/options/engine-options.ts";
+import type { EngineOptions } from "../options/engine-options.ts";
 import { invalidArgument } from "../errors.ts";
-import { isObjectStore } from "../backup/options.ts";
+import { defaultValue, givenValue, OPTION_ROWS } from "../options/option-table.ts";
 import { digestOption } from "../protocol/processes/option-digest.ts";
-import { isPostgresConnection } from "../postgres/connection.ts";
 
 /** Options by path, such as "peer.listen". */
 export type NodeOptionValues = Readonly<Record<string, string>>;
 
-/** These affect only the caller's own engine. `name` is compared with the member's, which is stored with the data. */
-const PER_PROCESS: ReadonlySet<string> = new Set([
-  "dataDir",
-  "name",
-  "waitForDirMs",
-  "exclusive",
-  "buildStep",
-  "thread",
-  "workerUrl",
-  "log",
-  "signal",
-  "consistency",
-  "allowConsistencyOverride",
-  "leaseTtlMs",
-  "releaseOnExit",
-  "timeoutMs",
-  "closeTimeoutMs",
-  "limits.maxPendingCalls",
-]);
-/** A takeover must not change who the member is, whom it trusts, or where its data and records go. */
-const IDENTITY_OR_SECURITY: ReadonlySet<string> = new Set([
-  "peer.listen",
-  "peer.advertise",
-  "peer.tls",
-  "peer.joinKey",
-  "peer.insecure",
-  "bootstrapToken",
-  "discovery",
-  "role",
-  "recordStore",
-  "unsafeNoFsync",
-  "audit",
-  "backup.url",
-  "backup.store",
-  "backup.encryptionKey",
-]);
-const GROUPS: ReadonlySet<string> = new Set(["peer", "limits", "backup"]);
-/** Values that mean the same as an omitted option. */
-const DEFAULTS: ReadonlySet<unknown> = new Set([undefined, false, "voter", "fail", "wait"]);
-
-/** The options must be valid. */
+/** Omits the options that mean the same as their defaults. The options must be valid. */
 export function describeNodeOptions(options: EngineOptions): NodeOptionValues {
-  const entries = Object.entries(options).flatMap(([name, value]: [string, unknown]): [string, unknown][] =>
-    GROUPS.has(name) ? Object.entries(value ?? {}).map(([field, inner]) => [`${name}.${field}`, inner]) : [[name, value]],
-  );
   return Object.fromEntries(
-    entries
-      // A pool or a store has circular references, and state that differs between processes.
-      .map(([name, each]) => [name, isObjectStore(each) ? each.url : isPostgresConnection(each) ? "postgres:" : each] as const)
-      .filter(([name, value]) => !PER_PROCESS.has(name) && !DEFAULTS.has(value) && typeof value !== "function")
-      .map(([name, value]) => [name, describeValue(name, value)]),
+    OPTION_ROWS.flatMap(([option, { scope = "process", compareAs }]) => {
+      const given = scope === "process" ? undefined : givenValue(options, option);
+      const value = given === undefined || compareAs === undefined ? given : compareAs(given as never);
+      return value === undefined || value === defaultValue(options, option) ? [] : [[option, describeValue(option, value)]];
+    }),
   );
 }
 
@@ -91,7 +47,9 @@ export function compareNodeOptions(own: OptionsOfProcess, host: OptionsOfProcess
     (name) => (own.options[name] && digestOption(own.options[name])) !== host.options[name] && !isInherited(name),
   );
   const conflicts = differing.filter(
-    (name) => IDENTITY_OR_SECURITY.has(name) && (name !== "recordStore" || name in host.options),
+    (name) =>
+      OPTION_ROWS.some(([option, { scope }]) => option === name && scope === "member") &&
+      (name !== "recordStore" || name in host.options),
   );
   // Discovery adds a suffix to a name that another replica has.
   if (own.name !== undefined && own.name !== host.name && own.name !== host.name?.replace(/-[0-9a-f]{6}$/, ""))

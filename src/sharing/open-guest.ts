@@ -1,7 +1,7 @@
 /** Attaches a tool to a running application. It needs none of the application's options, and never runs the node. */
 import { join } from "node:path";
 import type { Engine } from "../engine/engine.ts";
-import { resolveOptions } from "../engine/options/resolve-options.ts";
+import { resolveOptions } from "../options/resolve-options.ts";
 import { EngineError } from "../errors.ts";
 import { PROCESSES_DIRECTORY } from "../protocol/processes/process-messages.ts";
 import { attachToHost } from "./attach.ts";

@@ -9,9 +9,9 @@ import type { EmbeddedEngine } from "../engine/embedded-engine.ts";
 import type { Engine } from "../engine/engine.ts";
 import { internalsOf } from "../engine/engine-internals.ts";
 import { checkEngineOptions, connectEngine, openResolvedEngine } from "../open/open-engine.ts";
-import type { EngineOptions, OpenOptions } from "../engine/options/engine-options.ts";
-import { resolveOptions, type ResolvedOptions } from "../engine/options/resolve-options.ts";
-import { withEnvironment, type Surroundings } from "../engine/settings/with-environment.ts";
+import type { EngineOptions, OpenOptions } from "../options/engine-options.ts";
+import { resolveOptions, type ResolvedOptions } from "../options/resolve-options.ts";
+import { withEnvironment, type Surroundings } from "../options/with-environment.ts";
 import { EngineError, messageOf, overLimitError } from "../errors.ts";
 import { createNodeClock } from "../host/time/node-clock.ts";
 import { createNodeFileSystem } from "../host/files/node-file-system.ts";
@@ -34,9 +34,9 @@ import type { Successor } from "./process-port.ts";
 import type { Declarations } from "../client/scope/declarations.ts";
 import { assert } from "../core/assert.ts";
 import { findMemoryShortage } from "../node/needed-quota-file.ts";
-import { announceNewStore } from "../engine/settings/default-data-dir.ts";
+import { announceNewStore } from "../options/default-data-dir.ts";
+import { checkDefaultLocation, checkNewCluster, hasStore } from "../options/new-store.ts";
 import { isOnVolume } from "../host/files/node-volume.ts";
-import { IDENTITY_FILE } from "../storage/identity-file.ts";
 import { HOST_POLL_MS } from "./limits.ts";
 import { removedError } from "../node/call-errors.ts";
 
@@ -111,14 +111,17 @@ async function openInProcess(input: OpenOptions | undefined): Promise<Engine> {
       if (handler !== undefined) handler.openingTimeoutMs = resolved.settings.closeTimeoutMs;
       warnIfWatched(resolved.node.directory, completed.log);
       const { directory } = resolved.node;
-      const isNew = surroundings.dataDirSource === "default" && !hasStore(directory!);
+      const isEmpty = !isBuildStep(completed) && !hasStore(directory);
+      const isNew = isEmpty && surroundings.dataDirSource === "default";
+      if (isEmpty) checkNewCluster(completed);
+      if (isNew) checkDefaultLocation(completed, surroundings.nodeEnv);
       const engine = await openSharedEngine(completed, resolved, handler);
       const isAttached = internalsOf(engine)?.port.runsNode === false;
-      if (isNew && !isAttached && hasStore(directory!)) announceNewStore(directory!, completed.log);
+      if (isNew && !isAttached && hasStore(directory)) announceNewStore(directory!, completed.log);
       if (!isAttached && directory !== undefined) warnIfAlone(engine, completed, directory, surroundings);
       const scope = scopeOf(engine);
       // Like a listening server, a member of a static cluster has peers that depend on it.
-      const hasPeers = resolved.discovery === undefined && (completed.peer ?? completed.bootstrap) !== undefined;
+      const hasPeers = resolved.discovery === undefined && (completed.peer ?? resolved.node.bootstrap) !== undefined;
       // An engine that is returned again keeps its mode.
       if (isBuildStep(completed) || scope.references > 1) return engine;
       scope.host.processRef.setMode(hasPeers ? "always" : "whileInUse");
@@ -136,10 +139,6 @@ async function reportFailure(engine: Engine): Promise<void> {
     if (state.kind === "failed") return scope.onEngineFailed(state.error);
     if (state.kind === "removed") return scope.onEngineFailed(removedError());
   }
-}
-
-function hasStore(directory: string): boolean {
-  return existsSync(join(directory, IDENTITY_FILE.name));
 }
 
 /** Settles like Engine.open. */

@@ -2,7 +2,7 @@
 import { setTimeout as sleep } from "node:timers/promises";
 import { workerData } from "node:worker_threads";
 import { checkEngineOptions } from "../open/open-engine.ts";
-import type { EngineOptions } from "../engine/options/engine-options.ts";
+import type { EngineOptions } from "../options/engine-options.ts";
 import { EngineError, messageOf } from "../errors.ts";
 import { connectPrivately } from "../host/ipc/node-private-socket.ts";
 import { EXIT_WAIT_MS_MAX } from "../host/process/node-exit.ts";

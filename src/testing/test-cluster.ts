@@ -6,7 +6,7 @@ import { randomInt } from "node:crypto";
 import { checkCallback, checkChoice, checkNumber, checkOptions, describeValue } from "../client/validation.ts";
 import type { Client } from "../client/client.ts";
 import type { Engine } from "../engine/engine.ts";
-import type { EngineOptions } from "../engine/options/engine-options.ts";
+import type { EngineOptions } from "../options/engine-options.ts";
 import { EngineError, invalidArgument } from "../errors.ts";
 import type { ConnectOptions, RemoteClient } from "../remote/options.ts";
 import { SimClients } from "./simulated/sim-clients.ts";

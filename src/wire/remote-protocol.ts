@@ -34,6 +34,8 @@ export interface MemberLimits {
   readonly maxTxnOps: number;
   readonly maxResponseBytes: number;
   readonly minKeepAliveTtlMs: number;
+  /** Absent before 1.0.0-rc.6. */
+  readonly electionTimeoutMs?: number | undefined;
 }
 
 /** Any message from a member. */

@@ -15,7 +15,7 @@ import type { Locator } from "playwright-core";
 import { launchBrowser, WITHOUT_BROWSER } from "../support/browser.ts";
 import { waitUntil } from "./applications.ts";
 
-const { BULLMQ_LIBRARIES, D_ENGINE_SCREENSHOTS } = process.env;
+const { BULLMQ_LIBRARIES, D_ENGINE_TEST_SCREENSHOTS } = process.env;
 const skip = BULLMQ_LIBRARIES === undefined && "run scripts/install-peers.sh bullmq";
 /** NestJS and BullMQ are loaded this way too, so that the libraries and the tests have the same instances of them. */
 const load = (name: string): unknown => createRequire(`${realpathSync(BULLMQ_LIBRARIES!)}/`)(name);
@@ -204,7 +204,8 @@ test("Bull Board shows queues and jobs, and retries and removes them", { skip: s
   await page.getByText("invoice", { exact: true }).waitFor();
   await page.locator(`a[href*="/queue/emails/${invoice.id}"]`).first().click();
   await page.getByText("mailbox is full").first().waitFor();
-  if (D_ENGINE_SCREENSHOTS !== undefined) await page.screenshot({ path: path.join(D_ENGINE_SCREENSHOTS, "bull-board.png") });
+  if (D_ENGINE_TEST_SCREENSHOTS !== undefined)
+    await page.screenshot({ path: path.join(D_ENGINE_TEST_SCREENSHOTS, "bull-board.png") });
   await page.getByText("Data", { exact: true }).click();
   await page.getByText("invoice@example.com").waitFor();
   await page.getByText("Logs", { exact: true }).click();

@@ -163,7 +163,7 @@ test("a port conflict is detected before the cluster is bootstrapped", { timeout
   const cases: readonly (readonly [setting: string, args: readonly string[]])[] = [
     ["listen-client-urls", ["--listen-client-urls", `http://${address}`]],
     ["listen-metrics-urls", ["--listen-client-urls", "http://127.0.0.1:0", "--listen-metrics-urls", `http://${address}`]],
-    ["peer-listen", ["--listen-client-urls", "http://127.0.0.1:0", "--peer-listen", `http://${address}`]],
+    ["peer-listen", ["--listen-client-urls", "http://127.0.0.1:0", "--peer-listen", `http://${address}`, "--bootstrap=true"]],
   ];
   for (const [setting, args] of cases) {
     const data = path.join(directory, setting);

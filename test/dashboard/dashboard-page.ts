@@ -8,7 +8,7 @@ import { launchBrowser } from "../support/browser.ts";
 
 /** A public name that resolves to this machine, as it would after DNS rebinding. */
 export const PUBLIC_HOST = "shop.example";
-const SCREENSHOTS = process.env["D_ENGINE_SCREENSHOTS"];
+const SCREENSHOTS = process.env["D_ENGINE_TEST_SCREENSHOTS"];
 
 let browser: Promise<Browser> | undefined;
 after(async () => (await browser)?.close());
@@ -72,7 +72,7 @@ export class DashboardPage {
     await this.page.keyboard.press("Enter");
   }
 
-  /** Checks accessibility and overflow in both themes. With D_ENGINE_SCREENSHOTS, also saves pictures in that directory. */
+  /** Checks accessibility and overflow in both themes. With D_ENGINE_TEST_SCREENSHOTS, also saves pictures in that directory. */
   async audit(name: string): Promise<void> {
     const { page } = this;
     if (await page.evaluate("window.axe === undefined")) await page.evaluate(axe.source);

@@ -9,7 +9,7 @@ import { WITHOUT_BROWSER as skip, launchBrowser } from "../support/browser.ts";
 import { repoPath } from "../support/paths.ts";
 import { startPlayground, type Outcome, type Playground } from "./playground.ts";
 
-const SCREENSHOTS = process.env["D_ENGINE_SCREENSHOTS"];
+const SCREENSHOTS = process.env["D_ENGINE_TEST_SCREENSHOTS"];
 const EVERY_FAULT =
   "#scenario=queue&nodes=5&at=60000&faults=0.cut.n1.n2_2000.pause.n3_4000.resume.n3_4000.crash.n4_4000.restart.n4_6000.reconnect.n1.n2_9000.wipe.n5_25000.isolate.n1_30000.heal";
 

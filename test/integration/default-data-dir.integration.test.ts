@@ -6,7 +6,7 @@ import { mkdirSync, readdirSync, realpathSync, writeFileSync } from "node:fs";
 import path from "node:path";
 import { test } from "node:test";
 import { promisify } from "node:util";
-import { defaultDataDir } from "../../src/engine/settings/default-data-dir.ts";
+import { defaultDataDir } from "../../src/options/default-data-dir.ts";
 import { temporaryDirectory } from "../support/temporary-directory.ts";
 
 const WORKSPACE = '{ "workspaces": ["apps/*"] }';

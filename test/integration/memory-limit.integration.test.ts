@@ -9,7 +9,7 @@ import { readFileSync } from "node:fs";
 import path from "node:path";
 import { test } from "node:test";
 import { fileURLToPath } from "node:url";
-import { computeMemoryLimits } from "../../src/engine/options/memory-budget.ts";
+import { computeMemoryLimits } from "../../src/options/memory-budget.ts";
 import { temporaryDirectory } from "../support/temporary-directory.ts";
 
 const LIMIT_MB = 300;

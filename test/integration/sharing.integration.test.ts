@@ -177,7 +177,7 @@ test("options that conflict on identity or security are an error, and other diff
   const dataDir = newDirectory();
   const { listen = "" } = await freeAddresses(["listen"]);
   const peer = { listen, joinKey: "a".repeat(32) };
-  await open(t, dataDir, { name: "n1", peer });
+  await open(t, dataDir, { name: "n1", peer, bootstrap: true });
   await assert.rejects(open(t, dataDir, { name: "n2", peer: { listen, joinKey: "b".repeat(32) } }), (error: Error) => {
     assert.match(error.message, /process \d+ .* different name, peer\.joinKey;/);
     return !/aaa|bbb/.test(error.message);
@@ -242,7 +242,7 @@ test("another copy of the package shares the node and replaces a job, however of
 /** @guarantee shared-directories */
 test("of engines that close together with leave, exactly the last leaves the cluster", TIMEOUT, async (t) => {
   const { first = "", second = "" } = await freeAddresses(["first", "second"]);
-  const seed = await open(t, newDirectory(), { name: "n1", peer: { listen: first } });
+  const seed = await open(t, newDirectory(), { name: "n1", peer: { listen: first }, bootstrap: true });
   const dataDir = newDirectory();
   const options = { name: "n2", peer: { listen: second }, join: [first] };
   // The second attaches before the node has joined.
@@ -258,7 +258,7 @@ test("of engines that close together with leave, exactly the last leaves the clu
 
 test("an attached engine stops with its node when the member is removed", TIMEOUT, async (t) => {
   const { first = "", second = "" } = await freeAddresses(["first", "second"]);
-  const seed = await open(t, newDirectory(), { name: "n1", peer: { listen: first } });
+  const seed = await open(t, newDirectory(), { name: "n1", peer: { listen: first }, bootstrap: true });
   const dataDir = newDirectory();
   const options = { name: "n2", peer: { listen: second }, join: [first] };
   await open(t, dataDir, options);

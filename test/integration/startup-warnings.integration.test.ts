@@ -58,8 +58,11 @@ test("an engine warns if it seems to be a replica, but is a cluster of its own",
     await (await Engine.open({ dataDir: temporaryDirectory(), env: {}, thread: "inline", ...options })).close();
     return warnings.splice(0).join("\n");
   };
-  assert.match(await warningsOf({ discovery: undefined, peer: { listen } }), /of its own.*peer options.*Set `discovery`/);
-  assert.match(await warningsOf({ env: { D_ENGINE_DISCOVERY: "", D_ENGINE_PEER_LISTEN: `http://${listen}` } }), /of its own/);
+  await assert.rejects(warningsOf({ discovery: undefined, peer: { listen } }), /describe no cluster/);
+  await assert.rejects(warningsOf({ env: { D_ENGINE_DISCOVERY: "", D_ENGINE_PEER_LISTEN: listen } }), /describe no cluster/);
+  const first = { dataDir: temporaryDirectory(), peer: { listen } };
+  assert.equal(await warningsOf({ ...first, bootstrap: true }), "");
+  assert.match(await warningsOf(first), /of its own.*peer options.*Set `discovery`/);
   const dataDir = temporaryDirectory();
   const advice = isOnVolume(dataDir) ? /^$/ : /runs on Fly\.io.*stop it, move .* to a volume/;
   assert.match(await warningsOf({ dataDir, env: { FLY_MACHINE_ID: "1" } }), advice);

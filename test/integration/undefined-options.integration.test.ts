@@ -98,9 +98,9 @@ import {
   type ServerTlsOptions,
 } from "d-engine/server";
 import { createTestCluster, type TestClusterOptions } from "d-engine/testing";
-import type { AuditRule } from "../../src/engine/audit/audit-options.ts";
+import type { AuditRule } from "../../src/options/audit-options.ts";
 import type { Backoff } from "../../src/features/queues/api.ts";
-import type { HistoryOptions } from "../../src/engine/options/engine-options.ts";
+import type { HistoryOptions } from "../../src/options/engine-options.ts";
 import type { HoldOptions } from "../../src/features/locks/api.ts";
 import type { RecurrenceOptions } from "../../src/client/recurrence.ts";
 import type { TaskOptions } from "../../src/features/tasks/api.ts";
@@ -232,7 +232,14 @@ test("an engine and its calls ignore undefined options", async () => {
   const rule: Undefined<AuditRule> = { users: undefined, operations: undefined, prefixes: undefined, outcomes: undefined };
   const unset: Undefined<AuditOptions> = { omit: undefined, maxBufferBytes: undefined, maxRejectionsPerSecond: undefined };
   const audit = { ...unset, to: path.join(directory, "audit"), omit: [{ ...rule, users: ["a"] }] };
-  const engine = await Engine.open({ dataDir, limits, history, audit, peer: { ...peer, listen: "127.0.0.1:0" } });
+  const engine = await Engine.open({
+    dataDir,
+    limits,
+    history,
+    audit,
+    bootstrap: true,
+    peer: { ...peer, listen: "127.0.0.1:0" },
+  });
   assert.equal((await engine.get("a", read))?.text(), "1");
   assert.equal((await engine.range({ all: true }, range)).count, 1);
   assert.ok((await engine.lease({ ...lease, ttlMs: 10_000 })).remainingMs() > 0);

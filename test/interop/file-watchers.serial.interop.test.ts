@@ -152,7 +152,7 @@ test("without watching, or in production, the same tools leave a job its grace p
     await context.test(`${command} in ${NODE_ENV}`, async (subtest) => {
       const { tool, run, edit, waitFor } = await start(subtest, command, {
         file: "server.js",
-        environment: { JOB_MS, NODE_ENV },
+        environment: { JOB_MS, NODE_ENV, D_ENGINE_DATA_DIR: ".d-engine-data" },
       });
       await waitFor("running 0");
       if (/watch|nodemon/.test(command)) edit(1);

@@ -200,7 +200,7 @@ const SCENARIOS: Readonly<Record<string, () => Promise<void>>> = {
 
   /** The test runs this and the next on different runtimes, and kills this one. */
   async seed() {
-    await Engine.open({ dataDir: `seed-${process.pid}`, peer: { listen: addresses[0]!, joinKey: OLD_KEY } });
+    await Engine.open({ dataDir: `seed-${process.pid}`, bootstrap: true, peer: { listen: addresses[0]!, joinKey: OLD_KEY } });
     process.stdout.write("listening\n");
   },
 

@@ -77,7 +77,7 @@ test("every method of an engine and every option of Engine.open has a doc commen
     ["src/client/primitives.ts", "Primitives"],
     ["src/features/api.ts", "Features"],
     ["src/engine/engine.ts", "Engine"],
-    ["src/engine/options/engine-options.ts", "EngineOptions", "LimitOptions", "PeerOptions", "HistoryOptions"],
+    ["src/options/engine-options.ts", "EngineOptions", "LimitOptions", "PeerOptions", "HistoryOptions"],
   ] as const) {
     const text = readText(file);
     for (const declaration of declarations) {

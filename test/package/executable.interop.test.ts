@@ -1,6 +1,6 @@
 /**
  * Runs the single executable in a directory of its own, with an empty PATH, and without a home or a temporary directory.
- * D_ENGINE_EXECUTABLE names a file that this Node.js has built. Otherwise the test builds one.
+ * D_ENGINE_TEST_EXECUTABLE names a file that this Node.js has built. Otherwise the test builds one.
  */
 import assert from "node:assert/strict";
 import { spawnSync } from "node:child_process";
@@ -43,7 +43,7 @@ before(() => {
     const { status, output } = run(files, command, args);
     assert.equal(status, 0, output);
   };
-  const built = process.env["D_ENGINE_EXECUTABLE"];
+  const built = process.env["D_ENGINE_TEST_EXECUTABLE"];
   // A Node.js that is split into shared libraries, as distributions build it, cannot become one file.
   const isShared = process.config.variables.node_shared_openssl;
   if (built === undefined && IS_LINUX && isShared) {

@@ -14,7 +14,7 @@ const STRANDED_MS = 10_000;
 test("a watch and a view survive a period on a member that has not caught up", { timeout: 120_000 }, async (context) => {
   const { leader, lagging, nowhere } = await freeAddresses(["leader", "lagging", "nowhere"]);
   const directory = temporaryDirectory();
-  const a = await Engine.open({ dataDir: `${directory}/a`, name: "a", peer: { listen: leader! } });
+  const a = await Engine.open({ dataDir: `${directory}/a`, name: "a", peer: { listen: leader! }, bootstrap: true });
   // The leader admits this member but cannot reach it to send the log.
   const peer = { listen: lagging!, advertise: nowhere! };
   const b = await Engine.open({ dataDir: `${directory}/b`, name: "b", peer, join: [leader!] });

@@ -119,7 +119,7 @@ test("each change and each denial logs one line, whichever entry point it used",
 test("a membership change is logged, as is a write whose caller does not wait for it", TEST_TIMEOUT, async (context) => {
   const to = path.join(temporaryDirectory(), "audit");
   const peer = { listen: `127.0.0.1:${(await freePorts(1))[0]}` };
-  const { engine, client } = await startServed(context, {}, { peer, audit: { to } });
+  const { engine, client } = await startServed(context, {}, { peer, bootstrap: true, audit: { to } });
   const request = { peerURLs: ["http://127.0.0.1:1"], isLearner: true };
   const { member } = await client.call("etcdserverpb.Cluster", "MemberAdd", request);
   // The server does the same with the writes of a connect() client whose stream ends.

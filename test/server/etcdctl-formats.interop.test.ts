@@ -53,7 +53,7 @@ void describe("etcdctl output", { concurrency: true }, () => {
       async (context: TestContext) => {
         const [theirs, { address: ours }] = await Promise.all([
           startEtcd(context),
-          startServed(context, {}, { peer: { listen: "127.0.0.1:0" } }),
+          startServed(context, {}, { peer: { listen: "127.0.0.1:0" }, bootstrap: true }),
         ]);
         for (const { args, ...options } of STEPS) {
           const [expected, actual] = await Promise.all(

@@ -9,7 +9,7 @@
  * - ETCD_PYTHON_GATEWAY is a directory with `etcd3-py`.
  * - ETCD_PYTHON_PATRONI is a directory with Patroni.
  * - ETCD_JAVA_CLASS_PATH contains jetcd and the compiled program.
- * - D_ENGINE_RUST_CLIENT is the binary built from peers/rust. It uses d-engine's own protocol,
+ * - D_ENGINE_TEST_RUST_CLIENT is the binary built from peers/rust. It uses d-engine's own protocol,
  *   which etcd does not have.
  */
 import assert from "node:assert/strict";
@@ -25,7 +25,7 @@ const {
   ETCD_PYTHON_PATRONI: patroni,
   ETCD_JAVA_CLASS_PATH: classPath,
 } = process.env;
-const RUST_CLIENT = process.env["D_ENGINE_RUST_CLIENT"];
+const RUST_CLIENT = process.env["D_ENGINE_TEST_RUST_CLIENT"];
 const PYTHON_CLIENT = repoPath("test/interop/peers/python/client.py");
 const PATRONI_MEMBERS = repoPath("test/interop/peers/python/patroni_members.py");
 const NO_ETCD = !isInstalled("etcd") && "etcd is not installed";
@@ -96,7 +96,7 @@ void describe("clients in other languages", { concurrency: true }, () => {
     );
   }
 
-  const skip = RUST_CLIENT === undefined && "D_ENGINE_RUST_CLIENT is not set";
+  const skip = RUST_CLIENT === undefined && "D_ENGINE_TEST_RUST_CLIENT is not set";
   void test("Rust programs that use d-engine's own client get its guarantees", { skip, timeout: 60_000 }, async (context) => {
     const { address } = await startServed(context);
     assert.deepEqual(await run({ command: [RUST_CLIENT!] }, address), [0, "ok\n"]);

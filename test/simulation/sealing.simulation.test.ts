@@ -101,7 +101,7 @@ const MUTANTS = [
     "sealing gives up after ten seconds",
     "a seal outlasts",
     /seal failed/,
-    "engine/limits.ts",
+    "options/limits.ts",
     "DEFAULT = 28_000",
     "DEFAULT = 10_000",
   ],

@@ -8,7 +8,7 @@
  * acknowledged increments, and two responses to the same call must be identical.
  */
 import { openEmbeddedEngine } from "../../src/engine/embedded-engine.ts";
-import { resolveOptions } from "../../src/engine/options/resolve-options.ts";
+import { resolveOptions } from "../../src/options/resolve-options.ts";
 import type { Engine } from "../../src/engine/engine.ts";
 import { CommandBatch } from "../../src/core/kv/commands/command.ts";
 import { ResultReader } from "../../src/core/kv/results/result.ts";

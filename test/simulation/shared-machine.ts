@@ -22,7 +22,7 @@ import "../../src/node/membership/identity/member-recovery.ts";
 import "../../src/node/membership/identity/restored-member.ts";
 import { openEmbeddedEngine, type EmbeddedEngine } from "../../src/engine/embedded-engine.ts";
 import { internalsOf } from "../../src/engine/engine-internals.ts";
-import { resolveOptions, type ResolvedOptions } from "../../src/engine/options/resolve-options.ts";
+import { resolveOptions, type ResolvedOptions } from "../../src/options/resolve-options.ts";
 import { EXIT_POLL_MS } from "../../src/host/limits.ts";
 import { Exit, type addExitHandler, type ExitHandler, type ExitSteps } from "../../src/host/process/node-exit.ts";
 import { randomId } from "../../src/host/random.ts";

@@ -19,7 +19,7 @@ const NEXT: readonly Edit[] = [
     replace: "const commonLevel = FEATURE_LEVEL - 1;",
   },
   {
-    file: "engine/limits.ts",
+    file: "options/limits.ts",
     find: "const FINISH_UPGRADE_AFTER_MS_DEFAULT = 86_400_000;",
     replace: "const FINISH_UPGRADE_AFTER_MS_DEFAULT = 1_000;",
   },

@@ -11,7 +11,7 @@ import { writeRecoveryRequest, consumeRecoveryResponse, withdrawRecoveryRequest 
 import { abortableSleep, withTimeoutSignal } from "../waiting.ts";
 import { readNewPassword, PASSWORD_OPTIONS } from "./user.ts";
 import { AUTH_RECOVER_TIMEOUT_MS_DEFAULT, AUTH_RECOVER_POLL_MS } from "../limits.ts";
-import { toDurationText } from "../../engine/settings/setting.ts";
+import { toDurationText } from "../../options/setting-values.ts";
 
 const hasMessage = (error: unknown, text: string): boolean => RpcError.is(error) && error.message.endsWith(text);
 

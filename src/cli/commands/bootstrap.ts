@@ -8,7 +8,7 @@ import { abortableSleep, withTimeoutSignal } from "../waiting.ts";
 import { rmSync, writeFileSync } from "../../host/files/node-files.ts";
 import { parseTimeoutMs } from "../connection.ts";
 import { BOOTSTRAP_TIMEOUT_MS_DEFAULT, BOOTSTRAP_POLL_MS } from "../limits.ts";
-import { toDurationText } from "../../engine/settings/setting.ts";
+import { toDurationText } from "../../options/setting-values.ts";
 
 export const bootstrap: CliCommand = defineCommand("bootstrap", [OUTPUT_OPTION])
   .description("Start the first cluster on a replica that is waiting for one with DNS discovery.")

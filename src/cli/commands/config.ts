@@ -2,8 +2,11 @@
 import type * as Yaml from "yaml";
 import loadPackage from "../load-package.cts";
 import { OUTPUT_OPTION, defineCommand, type CliCommand, type ProcessIo, type CommandLine } from "../command.ts";
-import type { Config } from "../../engine/settings/setting.ts";
-import { SETTINGS } from "../config/settings.ts";
+import type { EngineOptions } from "../../options/engine-options.ts";
+import { givenValue, groupOf, optionValue, type OptionPath } from "../../options/option-table.ts";
+import type { Config, ConfigEntry, Setting, SettingValue } from "../../options/setting.ts";
+import { toSettingText } from "../../options/setting-values.ts";
+import { SETTINGS } from "../../options/server-settings.ts";
 import { EXIT } from "../exit.ts";
 import { serve } from "./serve.ts";
 import { joinLines } from "../output.ts";
@@ -15,12 +18,20 @@ const options = [...serve.options, OUTPUT_OPTION];
  * Reads the settings as `serve` does: throws the error that `serve` would exit with, and prints the
  * notices that it would log.
  */
-async function loadSettings(line: CommandLine, io: ProcessIo): Promise<Config> {
+async function loadSettings(line: CommandLine, io: ProcessIo): Promise<{ config: Config; engine: EngineOptions }> {
   // Loaded lazily, so that other commands start faster.
   const { readConfig } = await import("../config/read-config.ts");
-  const { config, notices } = await readConfig(line, io, false);
+  const { config, settings, notices } = await readConfig(line, io, false);
   for (const { text } of notices) io.printStderr(text);
-  return config;
+  return { config, engine: settings.engine };
+}
+
+/** Returns the default that applies to an option, unless its group is not in use. */
+function findDefault({ option, defaultValue }: Setting, engine: EngineOptions): ConfigEntry | undefined {
+  if (option === undefined || defaultValue === undefined || givenValue(engine, option) !== undefined) return undefined;
+  const group = groupOf(option);
+  if (group !== "" && group !== "limits" && typeof givenValue(engine, group) !== "object") return undefined;
+  return { value: optionValue(engine, option as OptionPath) as SettingValue, source: "default" };
 }
 
 export const configPrint: CliCommand = defineCommand("config print", options)
@@ -29,14 +40,18 @@ export const configPrint: CliCommand = defineCommand("config print", options)
       "The output can be saved as a configuration file.",
   )
   .runs(async (line, io) => {
-    const config = await loadSettings(line, io);
+    const { config, engine } = await loadSettings(line, io);
     const { stringify } = (loadPackage as (name: string) => unknown)("yaml") as typeof Yaml;
-    const entries = SETTINGS.flatMap(({ name, kind, isSecret }) => {
-      const entry = config.get(name);
+    const entries = SETTINGS.flatMap((setting) => {
+      const { name, kind, isSecret } = setting;
+      const entry = config.get(name) ?? findDefault(setting, engine);
       if (entry === undefined || isSecret === true) return [];
-      if (kind === "text") return { name, source: entry.source, value: maskPostgresPasswords(String(entry.value)) };
-      // Durations get a unit because, as in etcd, a bare number in a file means nanoseconds.
-      return { name, source: entry.source, value: kind === "duration" ? `${String(entry.value)}ms` : entry.value };
+      const isText = kind === "text" || kind === "duration";
+      return {
+        name,
+        source: entry.source,
+        value: isText ? maskPostgresPasswords(toSettingText(setting, entry.value)) : entry.value,
+      };
     });
     const lines = entries.map(({ name, value, source }) => {
       const scalar = typeof value === "object" ? value.join(",") : value;

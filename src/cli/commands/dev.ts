@@ -14,7 +14,7 @@ import { rmSync } from "../../host/files/node-files.ts";
 import { promptCommands } from "./index.ts";
 import { joinLines } from "../output.ts";
 import { DEV_NODES_DEFAULT } from "../limits.ts";
-import { CLIENT_PORT_DEFAULT } from "../../server/limits.ts";
+import { CLIENT_PORT_DEFAULT } from "../../options/limits.ts";
 
 /** Maximum number of members of a `dev` cluster, which all run in one process. */
 const DEV_NODES_MAX = 7;

@@ -26,7 +26,7 @@ test("the CLI changes membership, reports the result and explains rejections", {
   await expectOutput(["status"], /has not joined its cluster yet/, EXIT.unavailable);
 
   await assert.rejects(open("a", { ifWiped: "replace" }), /no member to contact/);
-  const a = await open("a");
+  const a = await open("a", { bootstrap: true });
   context.after(() => a.close());
   await b.waitReady({ timeoutMs: 30_000 });
   await expectOutput(["status"], /members +a, b \(learner\).*feature level 2.*writes are on one disk only/s);

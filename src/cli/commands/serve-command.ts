@@ -1,9 +1,10 @@
 /** Defines the `serve` command without importing the server, which each caller loads in its own way. */
 import { Option } from "commander";
 import { type CliCommand, defineCommand } from "../command.ts";
-import { SETTINGS } from "../config/settings.ts";
+import { SETTINGS } from "../../options/server-settings.ts";
 import { version } from "./version.ts";
-import type { Setting } from "../../engine/settings/setting.ts";
+import type { Setting } from "../../options/setting.ts";
+import { toSettingText } from "../../options/setting-values.ts";
 
 /** Creates the command. `run` runs the server, and `fail` logs why it failed to start. */
 export function createServeCommand({ run, fail }: Required<Pick<CliCommand, "run" | "fail">>): CliCommand {
@@ -31,10 +32,11 @@ export function createServeCommand({ run, fail }: Required<Pick<CliCommand, "run
 }
 
 /** Values are validated later, along with those from files and the environment. */
-function toOptions({ name, aliases = [], kind, value, choices, help, defaultValue, ignoredReason }: Setting): Option[] {
+function toOptions(setting: Setting): Option[] {
+  const { name, aliases = [], kind, value, choices, help, defaultValue, ignoredReason } = setting;
   const placeholder = value?.toLowerCase() ?? (kind === "duration" ? "time" : "value");
   const argument = kind === "flag" ? "" : kind === "ignored" ? " [value]" : ` <${choices?.join("|") ?? placeholder}>`;
-  const description = defaultValue === undefined ? help : `${help}. Default: ${String(defaultValue)}`;
+  const description = defaultValue === undefined ? help : `${help}. Default: ${toSettingText(setting, defaultValue)}`;
   return [name, ...aliases].map((each) =>
     new Option(`--${each}${argument}`, description).hideHelp(ignoredReason !== undefined || each !== name),
   );

@@ -17,7 +17,8 @@ import { messageOf } from "../../errors.ts";
 import { openSync, renameSync, rmSync } from "../../host/files/node-files.ts";
 import { Option } from "commander";
 import { isBackupUrl, BACKUP_LOCATION_OPTIONS, readBackupLocation, withBackupFile } from "../backup-source.ts";
-import { parseBootstrapMembers } from "../../engine/settings/peer-settings.ts";
+import { parseInitialCluster } from "../../options/peer-settings.ts";
+import { parseList } from "../../options/setting-values.ts";
 import type { BucketRestoreOptions } from "../../index.ts";
 import { parsePastTime } from "../../host/time/time-text.ts";
 import { remoteCommand } from "../remote.ts";
@@ -128,7 +129,10 @@ const restore = defineCommand("snapshot restore <file>", [SKIP_HASH_CHECK_OPTION
     const file = line.positional("file");
     const dataDir = line.text("data-dir")!;
     const name = line.text("name") ?? "default";
-    const bootstrap = parseBootstrapMembers(line.text("bootstrap") ?? line.text("initial-cluster"), name);
+    const list = line.text("bootstrap") ?? line.text("initial-cluster");
+    const bootstrap = list === undefined ? undefined : parseInitialCluster(parseList(list), "bootstrap");
+    if (bootstrap !== undefined && !Object.hasOwn(bootstrap, name))
+      throw usageError(`bootstrap does not include this member, ${name}`);
     const target = { dataDir, name, bootstrap, bumpRevision: line.number("bump-revision"), signal: io.signal };
     if (isBackupUrl(file)) return restoreUrl(file, target, line, io);
     const ignored = RESTORE_URL_OPTIONS.find((option) => (option.required ? line.has(option.name()) : line.flag(option.name())));

@@ -93,3 +93,23 @@ test("an invalid line is rejected with its line number", () => {
       text.slice(0, 40),
     );
 });
+
+test("double quotes have Go's escapes, and what could be misread is rejected", () => {
+  const { compare = [], success = [] } = parseTxn(String.raw`VALUE("a") =="b"
+
+PUT a "\a\b\f\r\v\101\377\u00e9\U0001F600"`);
+  assert.deepEqual(plain(compare), [{ key: "a", target: 3, result: 0, value: "b" }]);
+  assert.deepEqual([...(success[0]?.request_put?.value ?? [])], [7, 8, 12, 13, 11, 65, 255, ...bytes("é😀")]);
+  for (const value of [
+    String.raw`"C:\data"`,
+    String.raw`"\x1"`,
+    String.raw`"\ud800"`,
+    String.raw`"\400"`,
+    String.raw`"\U00110000"`,
+  ])
+    assert.throws(() => parseTxn(`\nput a ${value}`), /line 2: invalid escape/, value);
+  assert.throws(() => parseTxn("value(a) >=b"), /unknown operator >=/);
+  assert.throws(() => parseTxn('\ndel a"z"'), /quote is in the middle of a word/);
+  assert.throws(() => parseTxn("\nput a “b”"), /typographic quote/);
+  assert.throws(() => parseTxn("\n\n\nput a b"), /line 4: a transaction has only three sections/);
+});

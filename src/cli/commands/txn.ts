@@ -1,5 +1,5 @@
 /** `txn` parses a transaction from text and runs it. */
-import { decodeText, encodeText } from "../../host/text.ts";
+import { decodeText, decodeTypedText, encodeText } from "../../host/text.ts";
 import { NO_ID, type ProtoMessage, type MessageInit } from "../../wire/schema/messages.ts";
 import type { CliCommand } from "../command.ts";
 import { usageError, blameUsage } from "../exit.ts";
@@ -17,14 +17,14 @@ export const txn: CliCommand = remoteCommand("txn")
   .notes(
     "The input has three sections, separated by blank lines: comparisons, operations on success, and operations on failure.",
     '  value("a") = "1"       also ver(), create(), mod(), lease(), and < > !=',
-    "  put a 2                double quotes allow spaces, \\n, \\t, and byte escapes such as \\xff",
+    "  put a 2                double quotes allow spaces and Go's escapes, such as \\n, \\u00e9 and \\xff",
     "  put a '{\"b\": 1}'       text in single quotes is taken literally",
     "  get a                  also get a b, for the range from a (inclusive) to b (exclusive), and get --prefix a",
     "  delete a               or del a, as in etcdctl",
   )
   .runs(async (remote, _line, io) => {
-    const text = decodeText(await readStdin(io));
-    if (text === undefined) throw usageError("standard input is not valid UTF-8; write other bytes as \\xHH in double quotes");
+    const input = await readStdin(io);
+    const text = blameUsage("standard input", () => decodeTypedText(input));
     const request = parseTxn(text);
     const response = await remote.call("etcdserverpb.KV", "Txn", request);
     return {
@@ -36,7 +36,7 @@ export const txn: CliCommand = remoteCommand("txn")
 
 /** Throws ExitError (usage) with the line number. */
 export function parseTxn(text: string): MessageInit<"etcdserverpb.TxnRequest"> {
-  const lines = text.split(/\r?\n/);
+  const lines = text.split(/\r\n?|\n/);
   if (lines.length > TXN_INPUT_LINES_MAX) throw usageError(`transaction exceeds ${TXN_INPUT_LINES_MAX} lines`);
   const compare: MessageInit<"etcdserverpb.Compare">[] = [];
   const success: MessageInit<"etcdserverpb.RequestOp">[] = [];
@@ -47,6 +47,7 @@ export function parseTxn(text: string): MessageInit<"etcdserverpb.TxnRequest"> {
     const context = `line ${i + 1}`;
     if (line === "") section++;
     else if (section === 0) compare.push(blameUsage(context, () => parseCompare(line)));
+    else if (section > 2) throw usageError(`${context}: a transaction has only three sections; remove a blank line above`);
     else (section === 1 ? success : failure).push(blameUsage(context, () => parseOperation(line)));
   }
   return { compare, success, failure };
@@ -54,17 +55,18 @@ export function parseTxn(text: string): MessageInit<"etcdserverpb.TxnRequest"> {
 
 /** The names of each comparison target, at the index of its wire value. */
 const TARGETS = [/^ver(?:sion)?$/, /^c(?:reate)?$/, /^m(?:od)?$/, /^val(?:ue)?$/, /^lease$/];
-const RESULTS: Readonly<Record<string, number>> = { "=": 0, ">": 1, "<": 2, "!=": 3 };
+const RESULTS: Readonly<Record<string, number>> = { "=": 0, "==": 0, ">": 1, "<": 2, "!=": 3 };
 
 function parseCompare(text: string): MessageInit<"etcdserverpb.Compare"> {
-  const match = /^([a-z]+)\(\s*("(?:[^"\\]|\\.)*"|'[^']*'|[^)]*?)\s*\)\s*(!=|=|<|>)\s*(.+)$/.exec(text);
+  const match = /^([a-z]+)\s*\(\s*("(?:[^"\\]|\\.)*"|'[^']*'|`[^`]*`|[^)]*?)\s*\)\s*([!=<>~]+)\s*(.*)$/i.exec(text);
   const [, name = "", key = "", operator = "", value = ""] = match ?? [];
-  const target = TARGETS.findIndex((names) => names.test(name));
+  const target = TARGETS.findIndex((names) => names.test(name.toLowerCase()));
   if (target < 0) throw usageError(`invalid comparison ${JSON.stringify(text)}; expected a form such as value("a") = "1"`);
+  if (!Object.hasOwn(RESULTS, operator)) throw usageError(`unknown operator ${operator}; expected =, !=, < or >`);
   const keyToken = singleToken(key, "key");
   const valueToken = singleToken(value, "operand");
   if (keyToken.bytes.length === 0) throw usageError("missing key");
-  const base = { key: keyToken.bytes, target, result: RESULTS[operator] ?? 0 };
+  const base = { key: keyToken.bytes, target, result: RESULTS[operator]! };
   if (target === 3) return { ...base, value: valueToken.bytes };
   const valueText = decodeText(valueToken.bytes) ?? "";
   if (target === 4) return { ...base, lease: parseLeaseId(valueText) };
@@ -76,7 +78,7 @@ function parseCompare(text: string): MessageInit<"etcdserverpb.Compare"> {
 
 function parseOperation(line: string): MessageInit<"etcdserverpb.RequestOp"> {
   const [first, ...args] = tokenize(line);
-  const verb = first === undefined ? "" : (decodeText(first.bytes) ?? "");
+  const verb = first === undefined ? "" : (decodeText(first.bytes)?.toLowerCase() ?? "");
   if (!["put", "get", "delete", "del"].includes(verb))
     throw usageError(`unknown operation ${JSON.stringify(verb)}; expected put, get or delete`);
   const options = args.filter(({ bytes, isQuoted }) => !isQuoted && decodeText(bytes)?.startsWith("--") === true);
@@ -101,29 +103,39 @@ interface Token {
 }
 
 function singleToken(line: string, description: string): Token {
+  // In a comparison, etcdctl also reads Go's raw strings.
+  if (/^`[^`]*`$/.test(line)) return { bytes: encodeText(line.slice(1, -1)), isQuoted: true };
   const [token, extra] = tokenize(line);
   if (token === undefined) throw usageError(`missing ${description}`);
   if (extra !== undefined) throw usageError(`${description} contains whitespace; put it in quotes`);
   return token;
 }
 
-/**
- * Splits a line at unquoted whitespace. Double quotes support the escapes \n, \t, \", \\ and \xHH
- * (a byte). Single quotes are literal.
- */
+/** Splits a line at unquoted whitespace. Double quotes support Go's escapes, and single quotes are literal. */
 function tokenize(text: string): Token[] {
-  return Array.from(text.matchAll(/"((?:[^"\\]|\\.)*)"|'([^']*)'|([^\s"'][^\s"]*)|\S/g), ([, escaped, literal, plain]) => {
+  return Array.from(text.matchAll(/"((?:[^"\\]|\\.)*)"|'([^']*)'|([^\s"'][^\s"]*)|\S/gs), (match) => {
+    const [word, escaped, literal, plain] = match;
     const content = escaped ?? literal ?? plain;
     if (content === undefined) throw usageError("unterminated quoted string");
+    if (/\S/.test(text.charAt(match.index + word.length)))
+      throw usageError("a quote is in the middle of a word; put the whole word in single quotes");
+    if (/^[“‘„]/.test(word)) throw usageError('a word starts with a typographic quote; use "');
     return { bytes: escaped === undefined ? encodeText(content) : unescapeBytes(content), isQuoted: plain === undefined };
   });
 }
 
+const ESCAPES: Readonly<Record<string, number>> = { a: 7, b: 8, t: 9, n: 10, v: 11, f: 12, r: 13, '"': 34, "\\": 92 };
+
+/** Follows Go's strconv.Unquote, in which \x and octal escapes are bytes, and \u and \U are code points. */
 function unescapeBytes(text: string): Uint8Array {
-  const parts = [...text.matchAll(/\\(x[0-9a-fA-F]{2}|.)|[^\\]+/gs)].map(([matched, code]) => {
+  const pattern = /\\(x\p{AHex}{2}|u\p{AHex}{4}|U\p{AHex}{8}|[0-3][0-7]{2}|.)|[^\\]+/gsu;
+  const parts = Array.from(text.matchAll(pattern), ([matched, code]) => {
     if (code === undefined) return encodeText(matched);
-    if (code.length === 3) return Uint8Array.of(Number.parseInt(code.slice(1), 16));
-    return encodeText(code === "n" ? "\n" : code === "t" ? "\t" : code);
+    if (Object.hasOwn(ESCAPES, code)) return Uint8Array.of(ESCAPES[code]!);
+    const value = /^\d{3}$/.test(code) ? Number.parseInt(code, 8) : Number.parseInt(code.slice(1), 16);
+    if (code.length === 3) return Uint8Array.of(value);
+    if (value <= 0x10_ff_ff && String.fromCodePoint(value).isWellFormed()) return encodeText(String.fromCodePoint(value));
+    throw usageError(`invalid escape ${matched}; write a backslash as \\\\, or use single quotes`);
   });
   return Buffer.concat(parts);
 }

@@ -3,9 +3,9 @@ import { TOKEN_TTL_MS_RANGE } from "../../server/limits.ts";
 import type { AuthOptions, OidcOptions } from "../../server/auth/auth-options.ts";
 import type { SignedTokenOptions } from "../../server/auth/token-keys.ts";
 import { BCRYPT_COSTS } from "../../client/limits.ts";
-import { parseDurationMs } from "../../engine/settings/setting.ts";
+import { parseDurationMs, parseList } from "../../options/setting-values.ts";
 import { usageError } from "../exit.ts";
-import type { SettingsReader } from "../../engine/settings/settings-reader.ts";
+import type { SettingsReader } from "../../options/settings-reader.ts";
 
 const JWT_OPTION_NAMES: readonly string[] = ["sign-method", "priv-key", "pub-key", "ttl"];
 
@@ -25,16 +25,15 @@ export function parseAuthOptions(settings: SettingsReader): AuthOptions {
 }
 
 function parseTokenOptions(settings: SettingsReader): Pick<AuthOptions, "signedTokens" | "tokenTtlMs"> {
-  const [kind, ...pairs] = (settings.text("auth-token") ?? "simple").split(",");
+  const [kind, ...pairs] = parseList(settings.text("auth-token") ?? "simple");
   if (kind === "simple") {
     // As in etcd, 0 means the default.
-    const seconds = settings.number("auth-token-ttl", { max: TOKEN_TTL_MS_RANGE.max / 1_000 }) ?? 0;
-    return { tokenTtlMs: seconds === 0 ? undefined : seconds * 1_000 };
+    return { tokenTtlMs: settings.number("auth-token-ttl") ? settings.number("auth-token-ttl", TOKEN_TTL_MS_RANGE) : undefined };
   }
   if (kind !== "jwt") throw usageError("auth-token must start with simple or jwt");
   const jwtOptions = new Map<string, string>();
   for (const pair of pairs) {
-    const [, name = "", value = ""] = /^([^=]*)=(.*)$/.exec(pair) ?? [];
+    const [, name = "", value = ""] = /^([^=]*?)\s*=\s*(.*)$/.exec(pair) ?? [];
     if (!JWT_OPTION_NAMES.includes(name) || jwtOptions.has(name))
       throw usageError(
         `auth-token: jwt options must be NAME=VALUE pairs, with each of ${JWT_OPTION_NAMES.join(", ")} at most once`,

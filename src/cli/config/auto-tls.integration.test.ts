@@ -49,7 +49,7 @@ test(
 );
 
 test("a setting combined with auto-tls either takes effect or is rejected", async () => {
-  const urls = ["--listen-client-urls", "https://127.0.0.1:0", "--peer-listen", "https://127.0.0.1:2380"];
+  const urls = ["--listen-client-urls", "https://127.0.0.1:0", "--listen-peer-urls", "https://127.0.0.1:2380"];
   const check = (...args: readonly string[]): ReturnType<typeof run> =>
     run(["config", "check", "--data-dir", "memory:", ...urls, ...args]);
   const both = await check("--auto-tls", "--peer-auto-tls", "--self-signed-cert-validity", "3");

@@ -8,9 +8,9 @@
 import { lookup, resolveSrv } from "node:dns/promises";
 import { parseAddress, type Address } from "../../host/network/address.ts";
 import { EXIT, ExitError, usageError } from "../exit.ts";
-import { readPeerUrls } from "../../engine/settings/peer-settings.ts";
-import type { Config, Notice } from "../../engine/settings/setting.ts";
-import { SettingsReader } from "../../engine/settings/settings-reader.ts";
+import { readPeerUrls } from "../../options/peer-settings.ts";
+import type { Config, Notice } from "../../options/setting.ts";
+import { SettingsReader } from "../../options/settings-reader.ts";
 import { withSettings, DEFAULT_SOURCE, type NoticedConfig } from "./load-config.ts";
 import { formatCountOf } from "../output.ts";
 import type { readMemberIdentity } from "../../member/member-identity.ts";
@@ -24,7 +24,7 @@ export async function discoverMembers(config: Config, existing: ReturnType<typeo
   const settings = new SettingsReader(config);
   const domain = settings.text("discovery-srv");
   if (domain === undefined) return { config, notices: [] };
-  if (settings.text("bootstrap") !== undefined) throw usageError("bootstrap and discovery-srv are mutually exclusive");
+  settings.checkMutuallyExclusive("bootstrap", "discovery-srv");
   const scheme = readPeerUrls(settings, "peer-listen").some((url) => url.scheme === "https") ? "https" : "http";
   if (existing !== undefined && existing.phase !== "bootstrapping") {
     const { name, bootstrap } = existing;
@@ -39,7 +39,7 @@ export async function discoverMembers(config: Config, existing: ReturnType<typeo
   const urls = targets.map(({ host, port }) => `${scheme}://${host}:${port}`);
   const selfIndex = await findSelfIndex(settings, targets);
   if (selfIndex === undefined) {
-    const reason = `none of ${urls.join(", ")} matches peer-advertise`;
+    const reason = `none of ${urls.join(", ")} matches ${settings.nameOf("peer-advertise")}`;
     throw usageError(`discovery-srv: this member is not listed in ${record}: ${reason}`);
   }
   const name = names[selfIndex]!;

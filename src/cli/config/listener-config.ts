@@ -3,16 +3,11 @@ import type { ServeOptions, ServerTlsOptions } from "../../server/index.ts";
 import type { HttpOptions, MetricsAccess } from "../../server/serve-options.ts";
 import type { SelfSignedCertificateRequest } from "../certificates/self-signed-certificate.ts";
 import { usageError } from "../exit.ts";
-import { isExposedPlaintext, parseListenUrl, warnIfExposed, type ListenUrl } from "../../engine/settings/listen-urls.ts";
-import {
-  checkMutuallyExclusive,
-  checkBothOrNeither,
-  readAllowList,
-  parsePeerSettings,
-  type MemberAddressList,
-} from "../../engine/settings/peer-settings.ts";
-import type { SettingsReader } from "../../engine/settings/settings-reader.ts";
-import type { PeerOptions } from "../../engine/options/engine-options.ts";
+import { isExposedPlaintext, parseListenUrl, warnIfExposed, type ListenUrl } from "../../options/listen-urls.ts";
+import { parsePeerSettings } from "../../options/peer-settings.ts";
+import { MEMBER_SETTINGS } from "../../options/member-settings.ts";
+import type { SettingsReader } from "../../options/settings-reader.ts";
+import type { PeerOptions } from "../../options/engine-options.ts";
 import { parseAddress } from "../../host/network/address.ts";
 import { getCiphers } from "node:tls";
 import { DAY_MS } from "../../host/time/time-units.ts";
@@ -30,29 +25,40 @@ export function parseClientListeners(settings: SettingsReader): {
   readonly metrics: readonly string[];
   readonly selfSignedCertificate: SelfSignedCertificateRequest | undefined;
 } {
-  const parseUrls = (setting: string): readonly ListenUrl[] =>
-    (settings.list(setting) ?? []).map((url) => parseListenUrl(url, setting));
+  // As with serve(), an address without a scheme uses the certificate if there is one.
+  const scheme = settings.has("cert-file") || settings.flag("auto-tls") ? "https" : "http";
+  const parseUrls = (setting: string, defaultScheme: typeof scheme = scheme): readonly ListenUrl[] =>
+    (settings.list(setting) ?? []).map((url) => parseListenUrl(url, setting, defaultScheme));
   const listen = ["listen-client-urls", "listen-client-http-urls"].flatMap((setting) => {
     const urls = parseUrls(setting);
+    const exposed = urls.find((url) => isExposedPlaintext(url) && !url.hasScheme);
+    if (exposed !== undefined && !settings.flag("insecure"))
+      throw usageError(
+        `${setting}: anyone who can reach ${exposed.address} could read and modify all data: ` +
+          "listening beyond loopback requires cert-file and key-file, or insecure",
+      );
     warnIfExposed(settings, setting, urls);
     return urls;
   });
-  const metrics = parseUrls("listen-metrics-urls");
+  const metrics = parseUrls("listen-metrics-urls", "http");
   if (listen.length === 0) throw usageError("listen-client-urls: at least one URL is required");
   const advertised = parseUrls("advertise-client-urls");
   const tls = parseClientTls(settings, [...listen, ...metrics]);
   /**
-   * @message allowed-origins is ... any website can read and modify all data
+   * @message any website can read and modify all data
    * With `*`, every web page can call the server through its visitor's browser. List your own origins instead.
    */
   if (settings.list("allowed-origins")?.includes("*") === true)
-    settings.warn("allowed-origins is *: unless auth is enabled, any website can read and modify all data. List your origins");
+    settings.warn(
+      `${settings.nameOf("allowed-origins")} is *: unless auth is enabled, any website can read and modify all data. ` +
+        "List your origins",
+    );
   return {
     serve: {
       listen: listen.map(({ url }) => url),
-      advertise: settings.list("advertise-client-urls"),
+      advertise: settings.has("advertise-client-urls") ? advertised.map(({ url }) => url) : undefined,
       tls,
-      // A warning has already been logged for plaintext URLs that other machines can reach.
+      // Plaintext that other machines can reach has been chosen explicitly.
       insecure: true,
       http: {
         allowedHosts: settings.list("allowed-hosts") ?? [],
@@ -76,11 +82,11 @@ function parseClientTls(settings: SettingsReader, urls: readonly ListenUrl[]): S
   const ca = settings.text("trusted-ca-file");
   const isSelfSigned = needsSelfSigned(settings, "auto-tls", "cert-file");
   const isCertAuth = settings.flag("client-cert-auth");
-  const certHosts = readAllowList(settings, "client-cert-allowed-hostname");
-  const certNames = readAllowList(settings, "client-cert-allowed-cn");
-  const certUris = readAllowList(settings, "client-cert-allowed-uri");
+  const certHosts = settings.allowList("client-cert-allowed-hostname");
+  const certNames = settings.allowList("client-cert-allowed-cn");
+  const certUris = settings.allowList("client-cert-allowed-uri");
   const crl = settings.text("client-crl-file");
-  checkBothOrNeither(settings, "cert-file", "key-file");
+  settings.checkBothOrNeither("cert-file", "key-file");
   const [settingNeedingCa] =
     Object.entries({
       "client-cert-auth": isCertAuth || undefined,
@@ -90,7 +96,7 @@ function parseClientTls(settings: SettingsReader, urls: readonly ListenUrl[]): S
       "client-crl-file": crl,
     }).find(([, value]) => value !== undefined) ?? [];
   if (settingNeedingCa !== undefined && ca === undefined) throw usageError(`${settingNeedingCa} requires trusted-ca-file`);
-  checkMutuallyExclusive("client-cert-allowed-cn", certNames, "client-cert-allowed-hostname", certHosts);
+  settings.checkMutuallyExclusive("client-cert-allowed-cn", "client-cert-allowed-hostname");
   const secure = urls.find(({ isSecure }) => isSecure);
   if (secure === undefined) {
     // Reject the setting, or an operator could wrongly assume that the listener verifies certificates.
@@ -135,32 +141,39 @@ function parseTlsVersion(settings: SettingsReader, setting: string): ServerTlsOp
  */
 export function parsePeerOptions(
   settings: SettingsReader,
-  members: MemberAddressList | undefined,
+  isAlone: boolean,
 ): { readonly peer: PeerOptions | undefined; readonly selfSignedCertificate: SelfSignedCertificateRequest | undefined } {
-  if ((settings.list("peer-listen") ?? []).length === 0) return { peer: undefined, selfSignedCertificate: undefined };
-  const { peer, listenUrls, advertisedUrls, isSecure, isTlsOptional } = parsePeerSettings(settings, members);
+  if (!settings.has("peer-listen")) {
+    // etcd listens for peers by default, so its names may appear on a lone member.
+    const unused = MEMBER_SETTINGS.find(
+      ({ name, option = "", defaultValue = false }) =>
+        /^(?:peer\.|join$)/.test(option) && settings.hasOwnName(name) && settings.value(name) !== defaultValue,
+    );
+    if (unused !== undefined) throw settings.requires(unused.name, "peer-listen");
+    return { peer: undefined, selfSignedCertificate: undefined };
+  }
+  const listen = settings.nameOf("peer-listen");
+  const { peer, listenUrls, advertisedUrls, isSecure, isTlsOptional } = parsePeerSettings(settings, isAlone);
   const isSelfSigned = (isSecure || isTlsOptional) && needsSelfSigned(settings, "peer-auto-tls", "peer-tls-cert-file");
   if (isSecure && peer.tls === undefined && !isSelfSigned && peer.joinKey === undefined)
-    throw usageError("https in peer-listen requires peer-tls-cert-file, peer-tls-key-file and peer-tls-ca-file");
+    throw usageError(`https in ${listen} requires peer-tls-cert-file, peer-tls-key-file and peer-tls-ca-file`);
   if (isSelfSigned && settings.text("peer-tls-ca-file") !== undefined)
     throw usageError(
       "peer-auto-tls generates a self-signed certificate, which no CA can verify: " +
-        "remove peer-tls-ca-file, or set peer-tls-cert-file and peer-tls-key-file",
+        `remove ${settings.nameOf("peer-tls-ca-file")}, or set peer-tls-cert-file and peer-tls-key-file`,
     );
   if (isSelfSigned && isSecure && !settings.flag("peer-insecure"))
     settings.warn(
       "peer-auto-tls encrypts peer connections but does not authenticate peers: any machine that can reach " +
-        "peer-listen can overwrite all data. Use `d-engine cert create` to issue certificates for mutual TLS",
+        `${listen} can overwrite all data. Use \`d-engine cert create\` to issue certificates for mutual TLS`,
     );
   if (peer.joinKey === undefined) warnIfExposed(settings, "peer-listen", listenUrls);
-  // As in etcd, an http URL is an explicit choice of plaintext.
-  const isExposedByUrl = listenUrls.some((url) => isExposedPlaintext(url) && settings.list("peer-listen")!.includes(url.url));
+  const isExposedByUrl = listenUrls.some((url) => isExposedPlaintext(url) && url.hasScheme);
   const isInsecure = isSelfSigned || (!isSecure && (isExposedByUrl || settings.flag("peer-insecure")));
   const migrating = isTlsOptional ? { optional: true } : {};
   return {
     peer: {
       ...peer,
-      listen: peer.listen!,
       tls: isSelfSigned ? { cert: PENDING_FILE, key: PENDING_FILE, rejectUnauthorized: false, ...migrating } : peer.tls,
       insecure: isInsecure || undefined,
     },
@@ -175,7 +188,7 @@ export function parsePeerOptions(
 function needsSelfSigned(settings: SettingsReader, setting: string, file: string): boolean {
   if (!settings.flag(setting)) return false;
   if (settings.text(file) === undefined) return true;
-  settings.warn(`${setting} is ignored because ${file} is set`);
+  settings.warn(`${setting} is ignored because ${settings.nameOf(file)} is set`);
   return false;
 }
 

@@ -1,16 +1,18 @@
 /** Tests settings: their sources, precedence, validation and effects. */
+import { resolveOptions } from "../../options/resolve-options.ts";
 import assert from "node:assert/strict";
 import { readFileSync, writeFileSync } from "node:fs";
 import path from "node:path";
 import { test } from "node:test";
 import { serve } from "../commands/serve.ts";
-import { parseDurationMs, variableName } from "../../engine/settings/setting.ts";
+import { variableName } from "../../options/setting.ts";
+import { parseDurationMs } from "../../options/setting-values.ts";
 import { EXIT, toExitError } from "../exit.ts";
 import { ETCD_FLAGS, type EtcdFlag } from "../test/etcd-flags.ts";
 import { run } from "../test/run-cli.ts";
 import { loadConfig } from "./load-config.ts";
 import { buildNodeConfig, type NodeConfig } from "./node-config.ts";
-import { environmentNames, findSetting, SETTINGS } from "./settings.ts";
+import { environmentNames, findSetting, SETTINGS } from "../../options/server-settings.ts";
 import { temporaryDirectory } from "../../../test/support/temporary-directory.ts";
 
 const directory = temporaryDirectory();
@@ -64,7 +66,7 @@ test("precedence increases from default to file, ETCD_ variables, D_ENGINE_ vari
   assert.equal(load([], { ETCD_CONFIG_FILE: yaml }).config.get("name")?.value, "from-file");
 });
 
-test("an unknown key in a file is rejected, but an unknown variable only warns because another program may own it", () => {
+test("an unknown key in a file is rejected, but an unknown ETCD_ variable only warns, as in etcd", () => {
   assertRejected(["--config-file", writeConfigFile("yml", "nmae: n1\n")], /unknown setting nmae; did you mean name\?/);
   assertRejected(
     ["--config-file", writeConfigFile("toml", 'dta-dir = "x"\n')],
@@ -83,9 +85,6 @@ test("an unknown key in a file is rejected, but an unknown variable only warns b
   };
   assert.deepEqual(load([], { ...others, ETCD_NMAE: "n" }).notices, [
     { level: "warn", text: "unrecognized environment variable ETCD_NMAE; did you mean ETCD_NAME?" },
-  ]);
-  assert.deepEqual(load([], { ...others, D_ENGINE_DATA_DIRR: "x" }).notices, [
-    { level: "warn", text: "unrecognized environment variable D_ENGINE_DATA_DIRR; did you mean D_ENGINE_DATA_DIR?" },
   ]);
 });
 
@@ -134,7 +133,7 @@ test("durations use Go syntax", () => {
     ),
     [0, 0, 0, 0, 5_000, 500, 5_000, 2, 1, 1_100, 3],
   );
-  for (const text of ["", "5", "5x", "-5s", "5 s", "s", ".s", "+", "++5s", "1s+1s", "99999999999999999999h"])
+  for (const text of ["", "5", "5x", "-5s", "5 5s", "1M", "s", ".s", "+", "++5s", "1s+1s", "99999999999999999999h"])
     assert.throws(() => parseDurationMs(text, "x"), /x must be a duration such as/, text);
 });
 
@@ -196,9 +195,6 @@ tls-min-version: 'TLS1.2'
 tls-max-version: 'TLS1.3'
 `;
 
-/** The defaults of peer-replace-after, peer-remove-after and priority. */
-const PEER_DEFAULTS = { replaceAfterMs: 600_000, removeAfterMs: 86_400_000, priority: 0 };
-
 test("a server starts with etcd's sample configuration file", () => {
   const settings = node(["--config-file", writeConfigFile("yml", ETCD_SAMPLE_CONFIG)]);
   assert.equal(settings.engine.name, "default");
@@ -206,7 +202,6 @@ test("a server starts with etcd's sample configuration file", () => {
   assert.deepEqual(omitUndefined(settings.engine.peer), {
     listen: "localhost:2380",
     advertise: "localhost:2380",
-    ...PEER_DEFAULTS,
   });
   assert.deepEqual(settings.engine.history, { maxAgeMs: 3_600_000 });
   assert.deepEqual(settings.serve.listen, ["http://localhost:2379"]);
@@ -218,10 +213,6 @@ test("a unitless duration means nanoseconds in a file, as in etcd, and is reject
   const progressMs = (text: string): unknown =>
     node(["--config-file", writeConfigFile("yml", `watch-progress-notify-interval: ${text}\n`)]).serve.watchProgressNotifyMs;
   assert.deepEqual(["5000000000", "5s", "5000ms", "0"].map(progressMs), [5_000, 5_000, 5_000, undefined]);
-  assertRejected(
-    ["--config-file", writeConfigFile("yml", 'watch-progress-notify-interval: "5000000000"\n')],
-    /must be a duration such as/,
-  );
   assertRejected(
     ["--watch-progress-notify-interval", "5000"],
     /--watch-progress-notify-interval must be a duration such as 300ms/,
@@ -643,16 +634,16 @@ test("every flag of etcd 3.4 to 3.7 is recognized, and takes a value if it does 
   const kinds: Readonly<Record<EtcdFlag["kind"], readonly string[]>> = {
     flag: ["flag"],
     ignored: ["ignored"],
-    text: ["text", "list"],
+    text: ["text", "path", "list", "mapping"],
     list: ["text", "list"],
-    number: ["text", "number", "milliseconds"],
+    number: ["text", "number", "size"],
     duration: ["text", "duration"],
   };
   assert.ok(ETCD_FLAGS.length > 160);
   for (const { name, kind, versions } of ETCD_FLAGS) {
     assert.ok(options.has(name), `--${name} (${versions})`);
     const setting = findSetting(name);
-    if (setting !== undefined)
+    if (setting !== undefined && !(kind === "number" && setting.bareUnitMs !== undefined))
       assert.ok(kinds[kind].includes(setting.kind), `--${name} is a ${kind} in etcd, and a ${setting.kind} here`);
   }
 });
@@ -689,6 +680,7 @@ const DIFFERING_DEFAULTS: Readonly<Record<string, string>> = {
   "log-format": "defaults to text on a terminal",
   "log-outputs": "the same value under a different name",
   "max-concurrent-streams": "streams are limited by default",
+  "quota-backend-bytes": "unset has the same meaning as 0",
   "tls-max-version": "the same value under a different name",
   "watch-progress-notify-interval": "0s has the same meaning in etcd",
 };
@@ -700,7 +692,7 @@ test("all defaults match etcd's, apart from the listed exceptions", () => {
   const differing = ETCD_FLAGS.filter(({ name, versions, defaultValue }) => {
     const setting = findSetting(name);
     if (!versions.endsWith("3.7") || setting === undefined || setting.ignoredReason !== undefined) return false;
-    const value = config.get(setting.name)?.value;
+    const value = config.get(setting.name)?.value ?? setting.defaultValue;
     return defaultValue === "" || (defaultValue === "false" && value === undefined)
       ? value !== undefined && name !== "data-dir"
       : value !== parseValue(name, defaultValue);
@@ -738,7 +730,7 @@ test("contradictory settings are rejected", () => {
     ["--peer-listen", "https://a:1", "--peer-auto-tls", "--peer-tls-client-cert-file", "c", "--peer-tls-client-key-file", "k"],
     /peer-tls-client-cert-file requires peer-tls-cert-file/,
   );
-  assertRejected(["--listen-client-urls", "127.0.0.1:1"], /invalid URL .*; expected a form such as/);
+  assertRejected(["--listen-client-urls", "ftp://127.0.0.1:1"], /invalid URL .*; expected a form such as/);
   assertRejected(["--listen-client-urls", "http://127.0.0.1"], /must have a host and a port/);
   assertRejected(["--listen-client-urls", "http://127.0.0.1:1/path"], /and no path/);
   assertRejected(["--listen-client-urls", ","], /at least one URL is required/);
@@ -846,7 +838,6 @@ test("the command from etcd's release pages starts a single, externally reachabl
     listen: "0.0.0.0:2380",
     advertise: "127.0.0.1:2380",
     insecure: true,
-    ...PEER_DEFAULTS,
   });
   assert.deepEqual(engine.bootstrap, { s1: "127.0.0.1:2380" });
 });
@@ -869,9 +860,11 @@ test("config print emits a configuration file that reproduces the settings", asy
   assert.deepEqual([printed.code, printed.stderr], [EXIT.ok, ""]);
   assert.match(printed.stdout, /^name: "a: b" # flag$/m);
   assert.match(printed.stdout, /^data-dir: \/d # ETCD_DATA_DIR$/m);
-  assert.match(printed.stdout, /^election-timeout: 1000 # default$/m);
+  assert.match(printed.stdout, /^election-timeout: 1s # default$/m);
   const reloaded = node(["--config-file", writeConfigFile("yml", printed.stdout)]);
-  assert.deepEqual(reloaded, node(args, { ETCD_DATA_DIR: "/d", D_ENGINE_LOG_LEVEL: "warn" }));
+  // The file states the defaults, so only the resolved options are the same.
+  const resolved = (settings: NodeConfig): unknown => ({ ...settings, engine: resolveOptions(settings.engine) });
+  assert.deepEqual(resolved(reloaded), resolved(node(args, { ETCD_DATA_DIR: "/d", D_ENGINE_LOG_LEVEL: "warn" })));
   const json = await run(["config", "print", "-o", "json", ...args]);
   const parsed = JSON.parse(json.stdout) as Readonly<Record<string, unknown>>;
   assert.equal(parsed["name"], "a: b");

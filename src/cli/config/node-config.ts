@@ -1,18 +1,15 @@
 /** Maps settings to the options of Engine.open and serve(). */
 import path from "node:path";
-import type { EngineOptions } from "../../engine/options/engine-options.ts";
-import { parseMemberOptions } from "../../engine/settings/member-options.ts";
-import {
-  parseBootstrapMembers,
-  parseInitialCluster,
-  parseJoinAddresses,
-  type MemberAddressList,
-} from "../../engine/settings/peer-settings.ts";
-import type { Config, Notice } from "../../engine/settings/setting.ts";
-import { SettingsReader } from "../../engine/settings/settings-reader.ts";
+import type { EngineOptions } from "../../options/engine-options.ts";
+import { parseMemberOptions } from "../../options/member-options.ts";
+import { parseJoinAddresses, readBootstrap, type MemberAddressList } from "../../options/peer-settings.ts";
+import type { Config, Notice } from "../../options/setting.ts";
+import { SettingsReader } from "../../options/settings-reader.ts";
 import type { ServeOptions } from "../../server/index.ts";
 import { TIMER_MS_MAX } from "../../host/time/clock.ts";
-import { SERVER_THREADS_MAX, CONCURRENT_STREAMS_CEILING, GRPC_OVERHEAD_BYTES } from "../../server/limits.ts";
+import { SERVER_THREADS_MAX, GRPC_OVERHEAD_BYTES } from "../../server/limits.ts";
+import { CONCURRENT_STREAMS_CEILING } from "../../options/limits.ts";
+import { optionValue } from "../../options/option-table.ts";
 import { type SelfSignedCertificateRequest, ensureSelfSignedCertificate } from "../certificates/self-signed-certificate.ts";
 import { usageError } from "../exit.ts";
 import { parseAuthOptions } from "./auth-config.ts";
@@ -53,12 +50,14 @@ export function buildNodeConfig(config: Config, isBootstrapped = false): NodeCon
   const settings = new SettingsReader(config);
   const name = settings.text("name") ?? "";
   const isExistingCluster = settings.text("initial-cluster-state") === "existing";
-  const initialCluster = settings.text("bootstrap");
-  // `etcdctl member add` also lists unstarted members, which have no name yet.
-  const list =
-    isBootstrapped || isExistingCluster ? initialCluster?.replace(/(^|,)\s*=[^,]*/g, "").replace(/^,/, "") : initialCluster;
-  const members = isBootstrapped ? parseInitialCluster(list) : parseBootstrapMembers(list, name);
-  const { peer, selfSignedCertificate: peerSelfSigned } = parsePeerOptions(settings, members);
+  const bootstrap = readBootstrap(settings, isBootstrapped || isExistingCluster);
+  const members = bootstrap === true ? undefined : bootstrap;
+  if (!isBootstrapped && members !== undefined && !Object.hasOwn(members, name))
+    throw usageError(`${settings.nameOf("bootstrap")} does not include this member, ${name}`);
+  if (!isBootstrapped && !isExistingCluster && bootstrap !== undefined) settings.checkMutuallyExclusive("bootstrap", "join");
+  const listsOthers = Object.keys(members ?? {}).length > 1;
+  const isAlone = !listsOthers && !settings.has("discovery") && !settings.has("join");
+  const { peer, selfSignedCertificate: peerSelfSigned } = parsePeerOptions(settings, isAlone);
   const replacesIfWiped = settings.text("if-wiped") === "replace";
   // An existing member uses these addresses to find peers that have moved, and to request a
   // replacement if it is corrupt.
@@ -66,8 +65,14 @@ export function buildNodeConfig(config: Config, isBootstrapped = false): NodeCon
     isBootstrapped && peer === undefined
       ? undefined
       : parseJoinAddresses(settings, (isBootstrapped ? replacesIfWiped : isExistingCluster) ? members : undefined, name);
-  if (!isBootstrapped && peer === undefined && members !== undefined && Object.keys(members).length > 1)
-    throw usageError("peer-listen is required when bootstrap lists other members");
+  if (!isBootstrapped && peer === undefined && listsOthers)
+    throw usageError(`peer-listen is required when ${settings.nameOf("bootstrap")} lists other members`);
+  // In etcd, a member without a list starts alone.
+  const isAloneAsInEtcd =
+    isAlone &&
+    (peer !== undefined || settings.has("bootstrap-token")) &&
+    !["peer-listen", "bootstrap-token"].some((each) => settings.hasOwnName(each));
+  const newCluster = (peer === undefined ? bootstrap && true : bootstrap) ?? (isAloneAsInEtcd || undefined);
   const member = parseMemberOptions(settings);
   const { serve, metrics, selfSignedCertificate: clientSelfSigned } = parseClientListeners(settings);
   return {
@@ -76,13 +81,13 @@ export function buildNodeConfig(config: Config, isBootstrapped = false): NodeCon
       dataDir: member.dataDir ?? "",
       peer,
       // A bootstrapped member uses its stored list, since the setting may have changed.
-      bootstrap: peer === undefined || isBootstrapped || isExistingCluster || join !== undefined ? undefined : members,
+      bootstrap: isBootstrapped || isExistingCluster ? undefined : newCluster,
       join,
     },
     serve: {
       ...serve,
       auth: parseAuthOptions(settings),
-      maxRequestBytes: (member.limits?.maxRequestBytes ?? 0) + GRPC_OVERHEAD_BYTES,
+      maxRequestBytes: optionValue(member, "limits.maxRequestBytes") + GRPC_OVERHEAD_BYTES,
       maxConcurrentStreams: settings.number("max-concurrent-streams", { max: CONCURRENT_STREAMS_CEILING }),
       // As in etcd, 0 means the default.
       watchProgressNotifyMs: settings.number("watch-progress-notify-interval", { max: TIMER_MS_MAX }) || undefined,

@@ -8,8 +8,9 @@
 import { existsSync, lstatSync, readdirSync } from "node:fs";
 import path from "node:path";
 import { readMemberIdentity, hasJoined, isRemoved } from "../../member/member-identity.ts";
-import { resolveOptions } from "../../engine/options/resolve-options.ts";
-import { SettingError, type Config, type Notice } from "../../engine/settings/setting.ts";
+import { resolveOptions } from "../../options/resolve-options.ts";
+import { checkDefaultLocation, checkNewCluster, hasStore } from "../../options/new-store.ts";
+import { type Config, type Notice } from "../../options/setting.ts";
 import { resolveServeOptions } from "../../server/serve-options.ts";
 import { SELF_SIGNED_DIRECTORY } from "../certificates/self-signed-certificate.ts";
 import type { CommandLine, ProcessIo } from "../command.ts";
@@ -18,7 +19,7 @@ import { toStartupError } from "../start-error.ts";
 import { discoverMembers } from "./discovery.ts";
 import { DEFAULT_SOURCE, loadConfig, withGivenNames, withSettings, type NoticedConfig } from "./load-config.ts";
 import { buildNodeConfig, type NodeConfig, withOwnCertificates } from "./node-config.ts";
-import type { MemberAddressList } from "../../engine/settings/peer-settings.ts";
+import type { MemberAddressList } from "../../options/peer-settings.ts";
 import { GITIGNORE_FILE } from "../../member/gitignore.ts";
 
 interface ValidatedConfig extends NoticedConfig {
@@ -33,17 +34,11 @@ interface ValidatedConfig extends NoticedConfig {
  */
 export async function readConfig(line: CommandLine, { environment }: ProcessIo, isServing: boolean): Promise<ValidatedConfig> {
   const loaded = withEtcdDefaultDir(loadConfig(line, environment));
-  try {
-    const validated = await validateConfig(loaded, isServing);
-    const notices = validated.notices.map(({ level, text }) => ({ level, text: withGivenNames(text, loaded.config) }));
-    return { ...validated, notices: [...loaded.notices, ...notices] };
-  } catch (error) {
-    if (error instanceof ExitError || error instanceof SettingError) error.message = withGivenNames(error.message, loaded.config);
-    throw error;
-  }
+  const validated = await validateConfig(loaded, isServing, environment["NODE_ENV"]);
+  return { ...validated, notices: [...loaded.notices, ...validated.notices] };
 }
 
-async function validateConfig(loaded: NoticedConfig, isServing: boolean): Promise<ValidatedConfig> {
+async function validateConfig(loaded: NoticedConfig, isServing: boolean, nodeEnv: string | undefined): Promise<ValidatedConfig> {
   const dataDir = String(loaded.config.get("data-dir")?.value);
   const existing = readMemberIdentity(dataDir);
   const importsEtcd = dataDir !== "memory:" && isEtcdDataDir(dataDir);
@@ -60,18 +55,26 @@ async function validateConfig(loaded: NoticedConfig, isServing: boolean): Promis
   if (directory !== undefined && isExistingCluster && (engine.join ?? engine.discovery) === undefined && !hasData(directory))
     throw new ExitError(
       EXIT.rejected,
-      "initial-cluster-state is existing, " +
-        `but ${directory} is empty and neither join nor bootstrap lists another member to join`,
+      `initial-cluster-state is existing, but ${directory} is empty ` +
+        `and neither join nor ${config.get("bootstrap")?.alias ?? "bootstrap"} lists another member to join`,
     );
-  const settings = await withOwnCertificates(requested, isServing);
-  try {
-    resolveOptions(settings.engine);
-    resolveServeOptions(settings.serve);
-  } catch (error) {
-    throw toStartupError(error);
-  }
-  const mismatch = !hasCluster || hasJoined(existing) ? [] : checkInitialCluster(existing.bootstrap, settings);
-  return { config, settings, importsEtcd, notices: [...discovered.notices, ...settings.notices, ...mismatch] };
+  const { settings: checked, notices } = checkInitialCluster(hasCluster ? existing : undefined, requested, config);
+  const blame = (check: () => unknown): void => {
+    try {
+      check();
+    } catch (cause) {
+      const error = toStartupError(cause);
+      if (error instanceof ExitError) error.message = withGivenNames(error.message, config);
+      throw error;
+    }
+  };
+  const isNew = !importsEtcd && !requested.forcesNewCluster && !hasStore(directory);
+  if (isNew && config.get("data-dir")?.source === DEFAULT_SOURCE) blame(() => checkDefaultLocation(engine, nodeEnv));
+  const settings = await withOwnCertificates(checked, isServing);
+  blame(() => resolveOptions(settings.engine));
+  blame(() => resolveServeOptions(settings.serve));
+  if (isNew) blame(() => checkNewCluster(settings.engine));
+  return { config, settings, importsEtcd, notices: [...discovered.notices, ...settings.notices, ...notices] };
 }
 
 /**
@@ -145,21 +148,33 @@ function isEtcdDataDir(directory: string): boolean {
   return !has("identity") && (has("member", "wal") || has("member", "snap"));
 }
 
-/** Warns if bootstrap differs from the list that this member was bootstrapped with. As in etcd, the stored list wins. */
-function checkInitialCluster(stored: MemberAddressList | undefined, { engine, members }: NodeConfig): readonly Notice[] {
-  if (members === undefined) return [];
+/**
+ * Handles a list that differs from the one that this member was bootstrapped with. Under etcd's name, the stored list wins, as in
+ * etcd. Under ours, the node compares the list with its members, as for Engine.open, and rejects that of another cluster.
+ */
+function checkInitialCluster(
+  existing: ReturnType<typeof readMemberIdentity>,
+  settings: NodeConfig,
+  config: Config,
+): { readonly settings: NodeConfig; readonly notices: readonly Notice[] } {
+  const { engine, members } = settings;
+  if (members === undefined || existing === undefined || hasJoined(existing)) return { settings, notices: [] };
+  const { bootstrap: stored } = existing;
   const storedMembers = stored ?? { [engine.name ?? ""]: "" };
   const names = Object.keys(members);
   // A member that was bootstrapped alone had no peer address.
   const isSame =
     names.length === Object.keys(storedMembers).length &&
     names.every((name) => (stored === undefined ? name in storedMembers : members[name] === storedMembers[name]));
-  if (isSame) return [];
+  if (isSame) return { settings, notices: [] };
+  const { alias } = config.get("bootstrap") ?? {};
+  if (alias === undefined && engine.join === undefined)
+    return { settings: { ...settings, engine: { ...engine, bootstrap: members } }, notices: [] };
   const bootstrappedWith = stored === undefined ? "this member alone" : formatMembers(stored);
   const text =
-    `bootstrap ${formatMembers(members)} is ignored: ` +
+    `${alias ?? "bootstrap"} ${formatMembers(members)} is ignored: ` +
     `it applies only to new data directories, and this member was bootstrapped with ${bootstrappedWith}`;
-  return [{ level: "warn", text }];
+  return { settings, notices: [{ level: "warn", text }] };
 }
 
 function formatMembers(members: MemberAddressList): string {

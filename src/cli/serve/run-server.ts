@@ -92,7 +92,8 @@ async function waitForDataDir({ directory, engine }: NodeConfig, log: ServerLog,
 }
 
 async function importEtcd({ engine }: NodeConfig, log: ServerLog, signal: AbortSignal): Promise<void> {
-  const { dataDir, name, bootstrap } = engine;
+  const { dataDir, name } = engine;
+  const bootstrap = engine.bootstrap === true ? undefined : engine.bootstrap;
   const directory = path.resolve(String(dataDir));
   const { importEtcdDirectory } = await import("../../recovery/etcd-import.ts");
   const { warnings = [], ...imported } = (await importEtcdDirectory(directory, { name, bootstrap, signal })) ?? {};

@@ -93,7 +93,7 @@ function openOutput(output: string, io: ProcessIo): LogOutput {
 export function logFailure(message: string, args: readonly string[], io: ProcessIo): boolean {
   const [, flag] = /(?:^| )--?log-format[= ](\S+)/.exec(args.join(" ")) ?? [];
   const format = flag ?? io.environment["D_ENGINE_LOG_FORMAT"] ?? io.environment["ETCD_LOG_FORMAT"] ?? defaultLogFormat(io);
-  if (format !== "json") return false;
+  if (format.trim().toLowerCase() !== "json") return false;
   io.printStderr(formatLine("json", "error", message, {}));
   return true;
 }

@@ -12,7 +12,7 @@ import { VERSION } from "../../version.ts";
 import type { ProcessIo } from "../command.ts";
 import type { NodeConfig } from "../config/node-config.ts";
 import type { ServerLog } from "./server-log.ts";
-import { CLIENT_ADDRESS_DEFAULT } from "../../server/limits.ts";
+import { CLIENT_ADDRESS_DEFAULT } from "../../options/limits.ts";
 
 interface StartupInfo {
   readonly engine: Engine;

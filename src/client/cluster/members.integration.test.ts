@@ -26,6 +26,7 @@ async function open(context: TestContext, port: number, options: Partial<EngineO
     peer,
     electionTimeoutMs: 500,
     heartbeatMs: 50,
+    bootstrap: options.join === undefined || undefined,
     ...options,
   });
   context.after(() => engine.close());

@@ -19,7 +19,7 @@ import {
   type ToNode,
 } from "../../protocol/messages.ts";
 import { openEmbeddedEngine } from "../../engine/embedded-engine.ts";
-import { resolveOptions } from "../../engine/options/resolve-options.ts";
+import { resolveOptions } from "../../options/resolve-options.ts";
 
 const status: NodeStatus = {
   state: { kind: "ready" },

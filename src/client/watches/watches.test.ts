@@ -14,7 +14,7 @@ import type { FromNode, ToNode } from "../../protocol/messages.ts";
 import { ClientContext } from "../calls/client-context.ts";
 import { Calls } from "../calls/calls.ts";
 import type { WatchBatch } from "../watch.ts";
-import { resolveOptions } from "../../engine/options/resolve-options.ts";
+import { resolveOptions } from "../../options/resolve-options.ts";
 import { ProcessRef } from "../process-ref.ts";
 import { LocalWatches } from "./watches.ts";
 import { FeedEntry } from "./feed-entry.ts";

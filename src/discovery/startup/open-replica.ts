@@ -14,7 +14,7 @@ import { withPeerCredentials } from "../../engine/certificates/peer-credentials.
 import { BorrowingBucket } from "../../backup/upload/borrowing-bucket.ts";
 import { isPortableBucket } from "../../backup/options.ts";
 import type { RunningNode } from "../../member/running-node.ts";
-import type { ResolvedOptions } from "../../engine/options/resolve-options.ts";
+import type { ResolvedOptions } from "../../options/resolve-options.ts";
 import { logOrWarn } from "../../client/urgent-log.ts";
 import { discoverCluster } from "./cluster-discovery.ts";
 import type { DiscoveryHost } from "./startup-context.ts";

@@ -17,7 +17,7 @@ import {
   LEADER_SILENCE_MS,
   DISCOVERY_DIAGNOSIS_INTERVAL_MS,
 } from "../limits.ts";
-import type { ResolvedDiscovery } from "../../engine/options/discovery-options.ts";
+import type { ResolvedDiscovery } from "../../options/discovery-options.ts";
 import { Wait } from "./wait.ts";
 import { isTlsRejection, type ConnectionProblemCode } from "../../transport/connection-problem.ts";
 import { JoinKeyError } from "./operator-advice.ts";

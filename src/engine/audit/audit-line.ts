@@ -4,7 +4,7 @@
  */
 import { dateOf } from "../../host/time/clock.ts";
 import { decodeText } from "../../host/text.ts";
-import type { AuditOutcome, AuditRule } from "./audit-options.ts";
+import type { AuditOutcome, AuditRule } from "../../options/audit-options.ts";
 import { AUDIT_KEY_BYTES_MAX } from "../limits.ts";
 
 /** Maximum number of keys listed in one line, which bounds its size. The rest are only counted. */

@@ -8,12 +8,16 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { createNodeClock } from "../../host/time/node-clock.ts";
 import type { AuditEvent } from "./audit-line.ts";
 import type { AuditLog } from "./audit-log.ts";
-import { resolveAudit, type AuditOptions } from "./audit-options.ts";
+import { resolveOptions } from "../../options/resolve-options.ts";
+import type { AuditOptions, AuditSettings } from "../../options/audit-options.ts";
 import { createAuditLog, attachAuditLog } from "./audit-writer.ts";
 import { temporaryDirectory } from "../../../test/support/temporary-directory.ts";
 
 const LINUX = { skip: process.platform === "linux" ? false : "requires /dev/full and mkfifo", timeout: 20_000 };
 const clock = createNodeClock();
+
+const resolveAudit = (audit: AuditOptions): AuditSettings | undefined =>
+  resolveOptions({ dataDir: "memory:", audit }).settings.audit;
 
 function put(key: string, overrides: Partial<AuditEvent> = {}): AuditEvent {
   return { user: "ada", address: "10.0.0.1", operation: "Put", keys: [{ key }], outcome: "ok", ...overrides };

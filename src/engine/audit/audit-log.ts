@@ -12,7 +12,7 @@
  */
 import type { Clock, Timer } from "../../host/time/clock.ts";
 import { createOmitFilter, formatAuditPrefix, formatAuditLine, type AuditEvent } from "./audit-line.ts";
-import type { AuditSettings } from "./audit-options.ts";
+import type { AuditSettings } from "../../options/audit-options.ts";
 
 /**
  * Batching window before a thread forwards its lines to the writer. Lines of this window are lost

@@ -12,21 +12,12 @@ import { LineOutput } from "../../host/files/node-line-output.ts";
 import { LogRateLimiter } from "../../host/telemetry/log-rate-limiter.ts";
 import { formatAuditPrefix } from "./audit-line.ts";
 import { AUDIT_BATCH_MS, AUDIT_COUNT, AuditLog, type AuditSink, type SharedAudit } from "./audit-log.ts";
-import type { AuditSettings } from "./audit-options.ts";
+import type { ThreadAuditSettings } from "../../options/audit-options.ts";
 
 /** Lines dropped within this window are reported together, so that the reports do not add to the backlog. */
 const AUDIT_DROP_REPORT_MS = 1_000;
 /** A blocked destination must not use up the time for closing or exiting. */
 export const AUDIT_FLUSH_MS_MAX = 1_000;
-
-/** Connects another thread to the writer. The port must be transferred. */
-export interface AuditLink {
-  readonly counts: BigInt64Array;
-  readonly port: MessagePort;
-}
-
-/** Per-thread settings. Only attached threads have a `link`. */
-export type ThreadAuditSettings = AuditSettings & { readonly link?: AuditLink };
 
 export interface AuditDependencies {
   readonly clock: Clock;

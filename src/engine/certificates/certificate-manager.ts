@@ -9,22 +9,20 @@
 import { messageOf } from "../../errors.ts";
 import type { Timer } from "../../host/time/clock.ts";
 import type { EncodedCertificateStatus } from "../../protocol/messages.ts";
-import { getPeerPortWarning, type PeerAdmission } from "./peer-port-warning.ts";
+import { getPeerPortWarning } from "./peer-port-warning.ts";
 import { WatchedCertificate, type WatchedCertificateOptions } from "./watched-certificate.ts";
 import type { ClientContext } from "../../client/calls/client-context.ts";
 import type { StatusTracker } from "../../client/cluster/status-tracker.ts";
-import { toPeerTlsConfig, type PeerCertificateConfig } from "./peer-certificate.ts";
+import {
+  toPeerTlsConfig,
+  type CertificateSettings,
+  type PeerAdmission,
+  type PeerCertificateConfig,
+} from "../../options/peer-certificate.ts";
 import { CERTIFICATE_POLL_INTERVAL_MS } from "../limits.ts";
 
 /** The interval after a change, because new files are loaded only once two polls in a row agree. */
 const CERTIFICATE_SETTLE_MS = 1_000;
-
-export interface CertificateSettings {
-  /** The peer certificate. The thread that opened the node watches its files. */
-  readonly peerCertificate: PeerCertificateConfig | undefined;
-  /** Who is admitted on the peer port. Set only on the thread that opened the node. */
-  readonly peerAdmission?: PeerAdmission | undefined;
-}
 
 export interface CertificateHandle {
   /** Reloads the files now. On failure, throws INVALID_ARGUMENT and keeps the old certificate. */

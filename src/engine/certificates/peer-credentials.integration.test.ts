@@ -49,6 +49,6 @@ test("a user key that others can read is not used", { skip: IS_WINDOWS && "Windo
 test("a lone member needs no home directory", async (context) => {
   const home = path.join(temporaryDirectory(), "file");
   writeFileSync(home, "");
-  const engine = await openAs(context, home, { peer: { listen: (await freeAddresses(["n1"]))["n1"]! } });
+  const engine = await openAs(context, home, { bootstrap: true, peer: { listen: (await freeAddresses(["n1"]))["n1"]! } });
   await engine.put("a", "1");
 });

@@ -27,6 +27,7 @@ for (const [name, peer, clientCa, expected] of CASES) {
     await using engine = await Engine.open({
       dataDir: "memory:",
       thread: "inline",
+      bootstrap: true,
       peer: { listen: `127.0.0.1:${(await freePorts(1))[0]}`, ...peer },
       log: ({ level, message }) => void (level === "warn" && message.includes("peer port") && logged.push(message)),
     });

@@ -3,17 +3,8 @@
  * the log, regardless of permissions.
  */
 import type { X509Certificate } from "node:crypto";
-import { parseCertificates } from "./certificate.ts";
-
-/**
- * Who is admitted on the peer port:
- *
- *   - "anyone": there is no check.
- *   - "ca": any holder of a certificate from the peer CA.
- *   - "members": only holders of an allowed name or the join key. Also used for a node without a
- *     peer port.
- */
-export type PeerAdmission = "anyone" | "ca" | "members";
+import type { PeerAdmission } from "../../options/peer-certificate.ts";
+import { parseCertificates } from "../../host/tls/certificate.ts";
 
 /** The CAs trusted for peers and for clients, as PEM. */
 export interface TrustedCas {

@@ -5,7 +5,7 @@ import path from "node:path";
 import { test } from "node:test";
 import { createCertificate, generatePrivateKey, type KeyPair } from "../../host/tls/node-x509.ts";
 import { EngineError } from "../../errors.ts";
-import { readCertificate, type Certificate, type CertificateSource } from "./certificate.ts";
+import { readCertificate, type Certificate, type CertificateSource } from "../../host/tls/certificate.ts";
 import { WatchedCertificate } from "./watched-certificate.ts";
 import { temporaryDirectory } from "../../../test/support/temporary-directory.ts";
 

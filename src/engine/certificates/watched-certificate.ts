@@ -17,7 +17,7 @@ import {
   type CertificateSource,
   type CertificatePems,
   type LoadedCertificate,
-} from "./certificate.ts";
+} from "../../host/tls/certificate.ts";
 import { isPem } from "../../host/tls/node-pem.ts";
 import { DAY_MS, HOUR_MS } from "../../host/time/time-units.ts";
 import { bestEffort } from "../../host/best-effort.ts";

@@ -20,9 +20,7 @@ const UNIT_MS: Readonly<Record<string, number>> = {
   m: 60_000,
   h: HOUR_MS,
   d: DAY_MS,
-};
-const WORD_MS: Readonly<Record<string, number>> = {
-  ...UNIT_MS,
+  w: 7 * DAY_MS,
   sec: 1000,
   second: 1000,
   min: 60_000,
@@ -31,17 +29,20 @@ const WORD_MS: Readonly<Record<string, number>> = {
   day: DAY_MS,
   week: 7 * DAY_MS,
 };
+const DURATION_PART = /(\d+(?:\.\d*)?|\.\d+) ?(?:(second|sec|minute|min|hour|day|week)s?|([nu\u00B5\u03BCm]s|[smhdw])) ?/gy;
 const ISO_8601 = /^(\d{4}-\d\d-\d\d)(?:[t ](\d\d:\d\d(?::\d\d(?:\.\d+)?)?) ?(z|[+-]\d\d:?\d\d)?)?$/;
 /** Longer than any valid time, and short enough for the patterns to fail quickly. */
 const TIME_LENGTH_MAX = 100;
 
 /**
- * Parses a Go-style duration, such as "300ms" or "1h30m", or "7d" with days of 24 hours.
+ * Parses a duration as Go writes it ("300ms", "1h30m") or as people do ("1h 30m", "7d", "2 weeks"). A day has 24 hours.
  * Returns milliseconds, or undefined if it is invalid or negative.
  */
 export function parseDuration(text: string): number | undefined {
   if (/^[+-]?0$/.test(text)) return 0;
-  const ms = sumParts(text.replace(/^[+-]/, ""), /(\d+(?:\.\d*)?|\.\d+)([nu\u00B5\u03BCm]s|[smhd])/gy, UNIT_MS);
+  // "1M" may mean a month.
+  if (text.length > TIME_LENGTH_MAX || /M(?![A-Za-z])/.test(text)) return undefined;
+  const ms = sumParts(text.replace(/^[+-]/, "").toLowerCase());
   return text.startsWith("-") && ms !== 0 ? undefined : ms;
 }
 
@@ -79,8 +80,7 @@ function parseText(original: string, nowMs: number): number {
   if (text === "now") return nowMs;
   if (text.endsWith(" ago")) {
     const duration = text.slice(0, -" ago".length).replace(/^an? /, "1 ");
-    const parts = /(\d+(?:\.\d+)?) ?(?:(second|sec|minute|min|hour|day|week)s?|(ms|s|m|h|d)) ?/g;
-    return nowMs - (sumParts(duration, parts, WORD_MS) ?? Number.NaN);
+    return nowMs - (sumParts(duration) ?? Number.NaN);
   }
   const [, date, time = "00:00", offset = ""] = ISO_8601.exec(text) ?? [];
   /* oxlint-disable no-restricted-globals -- this reads no clock */
@@ -90,12 +90,12 @@ function parseText(original: string, nowMs: number): number {
   /* oxlint-enable no-restricted-globals */
 }
 
-/** Returns undefined unless the text consists of matches alone. A match captures a count and then a unit. */
-function sumParts(text: string, pattern: RegExp, units: Readonly<Record<string, number>>): number | undefined {
+/** Returns undefined unless the text consists of counts with their units. */
+function sumParts(text: string): number | undefined {
   let ms = 0;
   let matched = "";
-  for (const [part, count, unit, shortUnit] of text.matchAll(pattern)) {
-    ms += Number(count) * units[unit ?? shortUnit!]!;
+  for (const [part, count, unit, shortUnit] of text.matchAll(DURATION_PART)) {
+    ms += Number(count) * UNIT_MS[unit ?? shortUnit!]!;
     matched += part;
   }
   return matched === text && text !== "" && Number.isSafeInteger(Math.ceil(ms)) ? ms : undefined;

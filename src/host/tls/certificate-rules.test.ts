@@ -1,6 +1,8 @@
 import assert from "node:assert/strict";
 import { X509Certificate } from "node:crypto";
 import { test } from "node:test";
+// If toLegacyObject() is the first to load it, Node.js leaves the module without createSecureContext(), which later tests need.
+import "node:tls";
 import { createCertificate, generatePrivateKey } from "./node-x509.ts";
 import { certificateRules, checkCertificateRules, type CertificateRules } from "./certificate-rules.ts";
 

@@ -25,7 +25,9 @@ export function readPem(source: string | Uint8Array, argument: string): string {
     const bytes = readFileSync(text);
     return argument.endsWith(".crl") ? crlToPem(bytes) : bytes.toString("utf8");
   } catch (cause) {
-    throw invalidArgument(argument, `not PEM data or a readable file: ${messageOf(cause)}`);
+    // A system error quotes the path, which may be the key itself in another encoding.
+    const reason = (argument.endsWith("key") ? (cause as NodeJS.ErrnoException).code : undefined) ?? messageOf(cause);
+    throw invalidArgument(argument, `not PEM data or a readable file: ${reason}`);
   }
 }
 

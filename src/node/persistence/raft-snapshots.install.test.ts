@@ -1,7 +1,7 @@
 import { readSnapshot } from "../../core/kv/snapshots/snapshot-serializer.ts";
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { resolveOptions } from "../../engine/options/resolve-options.ts";
+import { resolveOptions } from "../../options/resolve-options.ts";
 import { BATCH_HEADER_BYTES, BATCH_PREFIX_BYTES, writeBatchHeader } from "../../core/batch.ts";
 import { CommandBatch } from "../../core/kv/commands/command.ts";
 import { KvMachine } from "../../core/kv/machine/machine.ts";

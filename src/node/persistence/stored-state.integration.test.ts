@@ -6,7 +6,7 @@ import assert from "node:assert/strict";
 import { closeSync, openSync, readdirSync, rmSync, statSync, truncateSync, writeFileSync, writeSync } from "node:fs";
 import { join } from "node:path";
 import { test } from "node:test";
-import { resolveOptions } from "../../engine/options/resolve-options.ts";
+import { resolveOptions } from "../../options/resolve-options.ts";
 import { openEmbeddedEngine, type EmbeddedEngine } from "../../engine/embedded-engine.ts";
 import { createNodeClock } from "../../host/time/node-clock.ts";
 import { Engine, EngineError } from "../../index.ts";

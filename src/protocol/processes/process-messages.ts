@@ -42,7 +42,9 @@ export interface HostDescription {
   /** The options that configure the node, by path. The values are digested before they are sent. */
   readonly options: Readonly<Record<string, string>>;
   /** The settings that every caller of the node must have. */
-  readonly limits: Readonly<Record<"maxRequestBytes" | "maxTxnOps" | "maxResponseBytes" | "minKeepAliveTtlMs", number>>;
+  readonly limits: Readonly<Record<"maxRequestBytes" | "maxTxnOps" | "maxResponseBytes" | "minKeepAliveTtlMs", number>> & {
+    readonly electionTimeoutMs?: number | undefined;
+  };
 }
 
 /** The node's first message. "opened" or "openFailed" follows, unless the protocols differ. */

@@ -8,7 +8,8 @@ import { checkChoice, checkFlag, checkNumber, checkOptions } from "../../client/
 import { invalidArgument } from "../../errors.ts";
 import { isLoopback } from "../../host/network/address.ts";
 import { resolveKeySource, type KeySource, type SignedTokenOptions } from "./token-keys.ts";
-import { TOKEN_TTL_MS_RANGE, TOKEN_TTL_MS_DEFAULT } from "../limits.ts";
+import { TOKEN_TTL_MS_RANGE } from "../limits.ts";
+import { TOKEN_TTL_MS_DEFAULT } from "../../options/limits.ts";
 
 /**
  * An external OpenID Connect token issuer.

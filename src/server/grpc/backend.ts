@@ -16,7 +16,7 @@ import type { Members } from "../../client/cluster.ts";
 import type { Engine } from "../../engine/engine.ts";
 import type { Consistency } from "../../client/kv.ts";
 import { internalsOf, type EngineInternals } from "../../engine/engine-internals.ts";
-import { computeMemoryLimits } from "../../engine/options/memory-budget.ts";
+import { computeMemoryLimits } from "../../options/memory-budget.ts";
 import type { FeedEntry } from "../../client/watches/feed-entry.ts";
 import { FeedSubscription } from "../../client/watches/feed-subscriber.ts";
 import type { WatchSpec, WatchReader } from "../../client/watches/feed.ts";

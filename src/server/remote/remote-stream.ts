@@ -133,9 +133,10 @@ export class RemoteStream {
     this.#stopAuthTracking = this.#userCalls.track(REQUIRES_USER, (error) => {
       if (error.code === "UNAUTHENTICATED") this.#fail(STREAM_CALL_ID, error);
     });
-    const { maxRequestBytes, maxTxnOps, maxResponseBytes, minKeepAliveTtlMs } = options.engine.context.settings;
+    const { maxRequestBytes, maxTxnOps, maxResponseBytes, minKeepAliveTtlMs, electionTimeoutMs } =
+      options.engine.context.settings;
     const { maxMessageBytes } = options;
-    this.#limits = { maxMessageBytes, maxRequestBytes, maxTxnOps, maxResponseBytes, minKeepAliveTtlMs };
+    this.#limits = { maxMessageBytes, maxRequestBytes, maxTxnOps, maxResponseBytes, minKeepAliveTtlMs, electionTimeoutMs };
   }
 
   /** Never throws. An invalid request gets an error response. */

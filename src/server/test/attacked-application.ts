@@ -9,7 +9,7 @@ import path from "node:path";
 import type { Engine } from "../../engine/engine.ts";
 import { internalsOf } from "../../engine/engine-internals.ts";
 import { openEmbeddedEngine } from "../../engine/embedded-engine.ts";
-import { resolveOptions } from "../../engine/options/resolve-options.ts";
+import { resolveOptions } from "../../options/resolve-options.ts";
 import { createNodeClock } from "../../host/time/node-clock.ts";
 import type { Environment } from "../../node/context/environment.ts";
 import type { NodeOptions } from "../../node/context/node-options.ts";

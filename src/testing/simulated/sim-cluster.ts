@@ -5,8 +5,8 @@
  */
 import type { Engine } from "../../engine/engine.ts";
 import { openEmbeddedEngine } from "../../engine/embedded-engine.ts";
-import type { EngineOptions } from "../../engine/options/engine-options.ts";
-import { resolveOptions, type EngineSettings, type ResolvedOptions } from "../../engine/options/resolve-options.ts";
+import type { EngineOptions } from "../../options/engine-options.ts";
+import { resolveOptions, type EngineSettings, type ResolvedOptions } from "../../options/resolve-options.ts";
 import { EngineError, invalidArgument } from "../../errors.ts";
 import type { Clock } from "../../host/time/clock.ts";
 import type { NodePort, FromNode, ToNode } from "../../protocol/messages.ts";

@@ -2,7 +2,7 @@
 import { describeStoredError } from "../../../client/stored-error.ts";
 import type { JobInfo, JobState } from "../api.ts";
 import { choiceOption, parseInteger, type CommandLine, type CliCommand, type FeatureCli } from "../../../cli/command.ts";
-import { parseDurationMs } from "../../../engine/settings/setting.ts";
+import { parseDurationMs } from "../../../options/setting-values.ts";
 import { ExitError, usageError, negativeError } from "../../../cli/exit.ts";
 import { escapeControlChars, formatRows, formatNameInNamespace, formatColumns, formatCountOf } from "../../../cli/output.ts";
 import { PAGE_OPTIONS, pageOf, pageResult } from "../../../cli/paging.ts";

@@ -1,6 +1,6 @@
 /** Commands that inspect and administer the schedules of a queue. */
 import type { CliCommand } from "../../../cli/command.ts";
-import { parseDurationMs } from "../../../engine/settings/setting.ts";
+import { parseDurationMs } from "../../../options/setting-values.ts";
 import { negativeError } from "../../../cli/exit.ts";
 import { escapeControlChars, formatColumns } from "../../../cli/output.ts";
 import { PAGE_OPTIONS, pageOf, pageResult } from "../../../cli/paging.ts";

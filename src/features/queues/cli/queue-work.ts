@@ -16,7 +16,7 @@ import { JOB_PAYLOAD_BYTES_MAX } from "../limits.ts";
 import { serverCommand } from "../../../cli/connection.ts";
 import { jsonTextOf, decodeValue } from "../client/job-codec.ts";
 import { GRACE_MS_DEFAULT } from "../../../client/limits.ts";
-import { toDurationText } from "../../../engine/settings/setting.ts";
+import { toDurationText } from "../../../options/setting-values.ts";
 
 /** The time between SIGTERM and SIGKILL for a job's program. By default, a lost job may run elsewhere after a second. */
 const JOB_KILL_DELAY_MS = 500;

@@ -1,11 +1,12 @@
 /** Exports and imports keys as JSON lines. Text is a JSON string, and any other bytes are { base64 }, as in the CLI's output. */
+import { bestEffort } from "../../../host/best-effort.ts";
 import type { KeyRange, KeyValue } from "../../../client/kv.ts";
 import type { ExportOptions, ImportOptions, ImportResult, SourceKeyValue } from "../api.ts";
 import { checkChoice, checkFlag, checkOptions } from "../../../client/validation.ts";
 import { ByteWriter, equalBytes, mapKey } from "../../../core/bytes.ts";
 import { KEY_BYTES_MAX } from "../../../core/limits.ts";
 import { invalidArgument } from "../../../errors.ts";
-import { decodeJson, decodeText, encodeText } from "../../../host/text.ts";
+import { decodeText, decodeTypedText, encodeText } from "../../../host/text.ts";
 import type { Scope } from "../../../client/scope/scope.ts";
 import { findSkipReason, writeGuarded, type GuardedWrite } from "./guarded-writes.ts";
 import { UNDO_TXN_BYTES_MAX, UNDO_TXN_KEYS_MAX } from "../limits.ts";
@@ -67,6 +68,7 @@ async function* readBatches(chunks: Chunks): AsyncGenerator<readonly SourceKeyVa
   let bytes = 0;
   for await (const [line, number] of splitLines(chunks)) {
     const kv = parseLine(line, number);
+    if (kv === undefined) continue;
     if (batch.size >= UNDO_TXN_KEYS_MAX || bytes >= UNDO_TXN_BYTES_MAX || batch.has(mapKey(kv.key))) {
       yield [...batch.values()];
       batch.clear();
@@ -118,8 +120,14 @@ async function* encodeChunks(chunks: Chunks): AsyncGenerator<Uint8Array> {
   }
 }
 
-function parseLine(line: Uint8Array, number: number): SourceKeyValue {
-  const fields: Readonly<Record<string, unknown>> = { ...(hasFewElements(line) ? decodeJson(line) : undefined) };
+/** Returns undefined for a line that has only a byte order mark. */
+function parseLine(line: Uint8Array, number: number): SourceKeyValue | undefined {
+  const text = bestEffort(() => decodeTypedText(line));
+  if (text === undefined) throw lineError(number, "is not UTF-8 text; save the file as UTF-8, not as UTF-16 or Latin-1");
+  if (text.trim() === "") return undefined;
+  const fields: Readonly<Record<string, unknown>> = {
+    ...(hasFewElements(line) ? bestEffort(() => JSON.parse(text) as object) : {}),
+  };
   const key = decodeField(fields["key"]);
   const value = decodeField(fields["value"]);
   if (key === undefined || value === undefined)

@@ -9,6 +9,7 @@ import type { Identity } from "../../context/node-context.ts";
 import { MEMBER_NAME_LENGTH_MAX } from "../../../core/limits.ts";
 import type { MemberId, MemberRecord } from "../../../core/raft/configuration.ts";
 import { incompatibleError } from "../../../errors.ts";
+import { isSameListener } from "../../../host/network/address.ts";
 import { randomId, type Random } from "../../../host/random.ts";
 import { checkFeatureLevel } from "../../../storage/storage-errors.ts";
 import { formatBootstrapList, isSingleNodeList, listDigest } from "./bootstrap-list.ts";
@@ -89,6 +90,8 @@ export function checkIdentity(
   const { bootstrap: stored } = identity;
   if (configured === undefined || hasJoined(identity)) return;
   if (stored !== undefined && listDigest(configured) === listDigest(stored)) return;
+  // Both say that this member was the first.
+  if (stored === undefined && isSingleNodeList(configured)) return;
   // Tolerate a changed list, because members join, leave and move. However, a list of only unknown members describes a
   // cluster that this directory will never be part of.
   if (options.members?.some((name) => name !== identity.name && Object.hasOwn(configured, name)) === true) return;
@@ -98,7 +101,10 @@ export function checkIdentity(
 
 function describeListMismatch({ bootstrap, phase }: Identity): string {
   if (bootstrap === undefined)
-    return "the data directory contains a single-node cluster; a `bootstrap` list cannot change its membership";
+    return (
+      "the data directory contains a single-node cluster; a `bootstrap` list cannot change its membership. " +
+      "To keep its data, omit the list and let the others `join`. To be one of the listed members, use an empty directory"
+    );
   if (phase === "bootstrapping")
     return (
       "the data directory was created to bootstrap a multi-member cluster that has not formed yet: " +
@@ -108,6 +114,21 @@ function describeListMismatch({ bootstrap, phase }: Identity): string {
     "the data directory belongs to a different cluster: its stored bootstrap list differs from `bootstrap`; " +
     "open it with its own list or none, or choose another directory"
   );
+}
+
+/**
+ * Throws INCOMPATIBLE if a member that started a cluster alone, and still is alone, is told to join others. It would serve beside
+ * their cluster, and grant its locks a second time. For any other member, `join` only supplies addresses to contact.
+ */
+export function checkJoinTarget(identity: Identity, members: readonly string[] | undefined, options: NodeOptions): void {
+  const isAlone = !hasJoined(identity) && isSingleNodeList(identity.bootstrap) && (members?.length ?? 1) === 1;
+  const others = options.join.filter((address) => !isSameListener(options.peer?.advertise ?? "", address));
+  if (!isAlone || others.length === 0 || options.discovered !== undefined) return;
+  const message =
+    `the data directory contains a cluster of its own, ${identity.clusterId}, so it cannot join ${others.join(", ")}. ` +
+    "To join them, use an empty directory, and keep this one until you have exported its data. " +
+    "To keep this cluster, remove `join`, and let the others join this member";
+  throw incompatibleError(message, "cluster", `cluster ${identity.clusterId}`, "an empty directory, or one that has joined");
 }
 
 /** Returns the name under which a replica joins if another member has its own. */

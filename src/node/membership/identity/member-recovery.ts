@@ -18,6 +18,7 @@ import { createInitialBase, isSameInitialBase } from "./initial-base.ts";
 import {
   checkDialOnly,
   checkIdentity,
+  checkJoinTarget,
   decodeIdentity,
   encodeIdentity,
   createIdentity,
@@ -51,6 +52,7 @@ export async function recoverMember(
   const members = identity.phase === "active" ? log && lastConfiguration(log)?.members.map(({ name }) => name) : undefined;
   checkIdentity(identity, { name: options.name === "" ? undefined : options.name, bootstrap: options.bootstrap, members });
   checkDiscovered(identity, log, options);
+  checkJoinTarget(identity, members, options);
   if (identity.phase === "active") {
     if (log === undefined) throw incompleteDirectoryError("log", "the member was active, but its log is missing");
     if (identity.contradiction !== undefined) throw contradictionError(identity.contradiction);
@@ -149,7 +151,7 @@ export function withAdvertised(options: NodeOptions, { phase, advertised }: Iden
 /** Without this check, a cluster's wiped first node would bootstrap a second cluster alongside it. */
 const NO_JOIN_TARGET =
   "the data directory is empty, and there is no member to contact. List other members in `join`. " +
-  'To bootstrap a new cluster, start once without ifWiped: "replace"';
+  'To bootstrap a new cluster, start once without ifWiped: "replace", and with `bootstrap`';
 
 async function initializeIdentity(storage: Storage, options: NodeOptions, random: Random): Promise<Identity> {
   const { bootstrap, join, peer, defaultName } = options;

@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { detectHostingPlatform } from "../../host/hosting-platform.ts";
+import { detectHostingPlatform } from "../host/hosting-platform.ts";
 import { chooseMachineAddresses } from "./discovery-options.ts";
 import type { EngineOptions } from "./engine-options.ts";
 import { resolveOptions } from "./resolve-options.ts";
@@ -67,7 +67,7 @@ test("invalid discovery options are rejected by name, without showing a password
       (restoreTo) => [{ restoreTo, backup: { url: "s3://bucket" } }, /restoreTo.*with its zone/] as const,
     ),
     [{ restoreTo: "2999-03-01T14:02:00+01:00", backup: { url: "s3://bucket" } }, /restoreTo.*in the future/],
-    [{ ifQuorumLost: true }, /ifQuorumLost.*"wait" or "recover"/],
+    [{ ifQuorumLost: true }, /ifQuorumLost.*wait, recover/],
     [{ ifQuorumLost: "recover" }, /ifQuorumLost.*requires `discovery` and `backup`/],
   ] as const)
     assert.throws(() => resolveOptions({ ...replica, ...options } as EngineOptions), { code: "INVALID_ARGUMENT", message });

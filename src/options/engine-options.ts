@@ -1,11 +1,11 @@
 /** The options of Engine.open. resolve-options.ts validates them and applies the defaults. */
-import type { BackupOptions } from "../../backup/options.ts";
-import type { AuditOptions } from "../audit/audit-options.ts";
-import type { PeerTlsOptions } from "../certificates/peer-certificate.ts";
-import type { Consistency } from "../../protocol/public-types.ts";
-import type { ModuleRef } from "../../storage/records/record-store.ts";
-import type { LogOption } from "../../client/logger.ts";
-import type { StoreSource } from "../../client/backup-access.ts";
+import type { BackupOptions } from "../backup/options.ts";
+import type { AuditOptions } from "./audit-options.ts";
+import type { PeerTlsOptions } from "./peer-certificate.ts";
+import type { Consistency } from "../protocol/public-types.ts";
+import type { ModuleRef } from "../storage/records/record-store.ts";
+import type { LogOption } from "../client/logger.ts";
+import type { StoreSource } from "../client/backup-access.ts";
 
 /** Where a node listens for other members, and how they authenticate. */
 export interface PeerOptions {
@@ -143,11 +143,11 @@ export interface EngineOptions {
   /**
    * The initial members of a new cluster and their addresses: { n1: "10.0.0.1:2380", ... }. Pass
    * the same list to each. All of them must be up for the initial bootstrap; afterward the option
-   * may be kept or omitted. Without it, a new data directory starts a single-member cluster.
+   * may be kept or omitted. It lists 1 to 64 members, including this one.
    *
-   * It lists 1 to 64 members, including this one.
+   * True makes this the first member of a new cluster, which the others then `join`. Pass it to one member only.
    */
-  readonly bootstrap?: Readonly<Record<string, string>> | undefined;
+  readonly bootstrap?: Readonly<Record<string, string>> | true | undefined;
   /**
    * Distinguishes clusters that are bootstrapped from the same list, as etcd's --initial-cluster-token
    * does. A member with an empty directory ignores members that run with another token, so a new
@@ -158,7 +158,8 @@ export interface EngineOptions {
    * Addresses ("host:port") of members of the cluster that a node with a new data directory should
    * join. One reachable member is enough. The node catches up as a learner and is then promoted as
    * soon as that leaves an odd number of voters, up to five. Afterward the option may be kept or
-   * omitted. Members on other machines require `peer.tls` or `peer.joinKey`.
+   * omitted. Members on other machines require `peer.tls` or `peer.joinKey`. A directory that has started
+   * a cluster alone, and has no other member, rejects it with INCOMPATIBLE.
    */
   readonly join?: readonly string[] | undefined;
   /**
@@ -233,22 +234,23 @@ export interface EngineOptions {
   readonly recordStore?: "segments" | "sqlite" | "memory" | ModuleRef | undefined;
   /**
    * A member starts an election after one to two times this long without a leader, or after a quarter of it (at
-   * least 250 ms) if the leader's process has exited. Defaults to 1,000. From 10 to 600,000, and at least three
-   * times `heartbeatMs`.
+   * least 250 ms) if the leader's process has exited. Defaults to 1,000, or five times `heartbeatMs` if that is
+   * more. From 10 to 600,000, and at least three times `heartbeatMs`.
    */
   readonly electionTimeoutMs?: number | undefined;
-  /** The interval between the leader's heartbeats, from 1 to 60,000. Defaults to 100. */
+  /** The interval between the leader's heartbeats, from 1 to 60,000. Defaults to 100, at most a third of `electionTimeoutMs`. */
   readonly heartbeatMs?: number | undefined;
   /** The default read consistency. Defaults to "linearizable". */
   readonly consistency?: Consistency | undefined;
   /** If false, reads that request a different consistency are rejected. Defaults to true. */
   readonly allowConsistencyOverride?: boolean | undefined;
-  /** Timeout for calls that do not set their own. Defaults to 5,000. */
+  /** Timeout for calls that do not set their own. Defaults to 5,000, or three election timeouts if that is more. */
   readonly timeoutMs?: number | undefined;
   /**
    * The default `leaseTtlMs` of locks, elections, tasks, distributions, presence keys and queue workers, and so the longest
-   * wait for the work of a process that was killed. It does not apply to keys. Default: 10,000. Less than four election
-   * timeouts, or 4,000, causes a warning, because healthy holders can then lose their work in a failover.
+   * wait for the work of a process that was killed. It does not apply to keys. Default: 10,000, or seven election timeouts
+   * if that is more. Less than four election timeouts causes a warning, because
+   * healthy holders can then lose their work in a failover.
    */
   readonly leaseTtlMs?: number | undefined;
   /**
@@ -311,7 +313,8 @@ export interface OpenOptions extends Omit<EngineOptions, "dataDir" | "peer"> {
   /**
    * The data directory, created if missing: a path, a file: URL, or "memory:", which persists nothing. Defaults to
    * D_ENGINE_DATA_DIR, or else to ".d-engine-data" in the root of the project or its workspace. Do not store
-   * other files in it.
+   * other files in it. With NODE_ENV=production, the default is used only if it has a store already, or with `discovery` or
+   * `ifWiped: "replace"`. A path with whitespace or a quote at either end, or that starts with "~" or a variable, is rejected.
    *
    * A process can have 16 engines on one directory, after which Engine.open returns one that has the same options. On a
    * network file system, the check for a second host needs distinct host names. On Windows, a copy of a directory that
@@ -319,7 +322,10 @@ export interface OpenOptions extends Omit<EngineOptions, "dataDir" | "peer"> {
    * symbolic link to it exists for a moment in the temporary directory.
    */
   readonly dataDir?: string | URL | undefined;
-  /** If neither this nor a variable sets a peer option, the node forms a single-member cluster. */
+  /**
+   * If neither this nor a variable sets a peer option, the node forms a single-member cluster. With one, a new data directory
+   * requires `discovery`, `join` or `bootstrap`.
+   */
   readonly peer?: PeerOptions | undefined;
   /**
    * Stops the process on SIGINT or SIGTERM, unless the application listens for that signal too. It lets requests and jobs finish,

@@ -5,8 +5,8 @@
  * CA in the chain lacks one. Here, as in etcd, a CRL is only a denylist: it is trusted because it
  * was configured, and applies until the file is replaced.
  */
-import { createSecureContext } from "../../host/node-builtins.ts";
-import { parseDerValues } from "../../host/tls/der.ts";
+import { createSecureContext } from "../node-builtins.ts";
+import { parseDerValues } from "./der.ts";
 import { invalidArgument } from "../../errors.ts";
 
 const INTEGER = 0x02;

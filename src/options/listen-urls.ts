@@ -1,6 +1,7 @@
 /** Parses the listener URLs in etcd's settings. */
-import { isLoopback, parseAddress } from "../../host/network/address.ts";
+import { isLoopback, parseAddress } from "../host/network/address.ts";
 import { SettingError } from "./setting.ts";
+import { quoteValue } from "./setting-values.ts";
 import type { SettingsReader } from "./settings-reader.ts";
 
 export type Scheme = "http" | "https" | "unix" | "unixs";
@@ -11,25 +12,30 @@ export interface ListenUrl {
   /** "host:port", or the path of a Unix domain socket. */
   readonly address: string;
   readonly isSecure: boolean;
+  /** Whether the user has written the scheme. As in etcd, http:// is then an explicit choice of plaintext. */
+  readonly hasScheme: boolean;
 }
 
 /**
- * Parses a URL with either a host and port or a path. As in etcd, everything after `unix://` is the
- * path: unix://name is relative and unix:///run/name is absolute. Throws SettingError.
+ * Parses a URL with either a host and port or a path. As in etcd, everything after `unix://` is the path: unix://name is relative
+ * and unix:///run/name is absolute. The "host:port" of our options gets `defaultScheme`, and "unix:PATH" works too. Throws
+ * SettingError.
  */
-export function parseListenUrl(url: string, setting: string): ListenUrl {
+export function parseListenUrl(text: string, setting: string, defaultScheme: "http" | "https" = "http"): ListenUrl {
+  const hasScheme = text.includes("://");
+  const url = hasScheme ? text : /^unixs?:/.test(text) ? text.replace(":", "://") : `${defaultScheme}://${text}`;
   const [, scheme, rest = ""] = /^(https?|unixs?):\/\/(.*)$/s.exec(url) ?? [];
   if (scheme === undefined)
-    throw new SettingError(`${setting}: invalid URL ${JSON.stringify(url)}; expected a form such as http://127.0.0.1:2379`);
+    throw new SettingError(`${setting}: invalid URL ${quoteValue(text)}; expected a form such as http://127.0.0.1:2379`);
   const isSecure = scheme.endsWith("s");
   if (scheme.startsWith("unix")) {
-    if (rest === "") throw new SettingError(`${setting}: ${JSON.stringify(url)} has no socket path`);
-    return { url, scheme: scheme as Scheme, address: rest, isSecure };
+    if (rest === "") throw new SettingError(`${setting}: ${quoteValue(text)} has no socket path`);
+    return { url, scheme: scheme as Scheme, address: rest, isSecure, hasScheme };
   }
   const address = rest.replace(/\/$/, "");
   if (parseAddress(address) === undefined)
-    throw new SettingError(`${setting}: ${JSON.stringify(url)} must have a host and a port, and no path`);
-  return { url, scheme: scheme as Scheme, address, isSecure };
+    throw new SettingError(`${setting}: ${quoteValue(text)} must have a host and a port, and no path`);
+  return { url, scheme: scheme as Scheme, address, isSecure, hasScheme };
 }
 
 /** Returns whether other machines can reach the listener without TLS. */
@@ -52,7 +58,7 @@ export function warnIfExposed(settings: SettingsReader, setting: string, urls: r
    */
   if (exposed.length > 0)
     settings.warn(
-      `${setting} exposes ${exposed.join(", ")} without TLS: any machine that can reach it can read and modify all data. ` +
-        `Use https, or set ${optOut} if this is intended`,
+      `${settings.nameOf(setting)} exposes ${exposed.join(", ")} without TLS: any machine that can reach it ` +
+        `can read and modify all data. Use https, or set ${optOut} if this is intended`,
     );
 }

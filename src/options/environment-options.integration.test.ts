@@ -1,22 +1,21 @@
 /** Tests how `D_ENGINE_*` variables become options of Engine.open. */
 import assert from "node:assert/strict";
-import { once } from "node:events";
 import { existsSync, writeFileSync } from "node:fs";
 import path from "node:path";
 import { test } from "node:test";
-import { serve } from "../../cli/commands/serve.ts";
-import { loadConfig } from "../../cli/config/load-config.ts";
-import { buildNodeConfig } from "../../cli/config/node-config.ts";
-import { SETTINGS } from "../../cli/config/settings.ts";
-import { ETCD_FLAGS } from "../../cli/test/etcd-flags.ts";
-import { CliProcess } from "../../cli/test/processes.ts";
-import { run } from "../../cli/test/run-cli.ts";
-import { Engine, type EngineOptions, type LogRecord, type OpenOptions } from "../../index.ts";
+import { serve } from "../cli/commands/serve.ts";
+import { loadConfig } from "../cli/config/load-config.ts";
+import { buildNodeConfig } from "../cli/config/node-config.ts";
+import { SETTINGS } from "./server-settings.ts";
+import { ETCD_FLAGS } from "../cli/test/etcd-flags.ts";
+import { CliProcess } from "../cli/test/processes.ts";
+import { run } from "../cli/test/run-cli.ts";
+import { Engine, type EngineOptions, type LogRecord, type OpenOptions } from "../index.ts";
 import { withEnvironment } from "./with-environment.ts";
 import { MEMBER_SETTINGS } from "./member-settings.ts";
 import { variableName } from "./setting.ts";
-import { temporaryDirectory } from "../../../test/support/temporary-directory.ts";
-import { freeAddresses } from "../../host/test/free-addresses.ts";
+import { temporaryDirectory } from "../../test/support/temporary-directory.ts";
+import { freeAddresses } from "../host/test/free-addresses.ts";
 import { defaultDataDir } from "./default-data-dir.ts";
 
 const KEY = "0123456789abcdef".repeat(4);
@@ -42,8 +41,8 @@ function byVariable(options: object, prefix = "D_ENGINE"): Map<string, unknown> 
  * Environment variables configure an application as they do the server.
  *
  * `Engine.open` and `d-engine serve` read the same variables (docs/reference/options.md), and an option overrides
- * its variable. A variable that is invalid, or that only the server implements and that decides which cluster a
- * member belongs to, is an error before anything is created. A name that is close to a known one is a warning.
+ * its variable. A variable that is unknown or invalid, or that only the server implements and that decides which cluster a
+ * member belongs to, is an error before anything is created.
  */
 test("Engine.open and serve derive the same options from every variable, whose name follows from its option", async () => {
   const keyFile = path.join(temporaryDirectory(), "key");
@@ -104,6 +103,7 @@ test("Engine.open and serve derive the same options from every variable, whose n
       D_ENGINE_PEER_JOIN_KEY_FILE: keyFile,
       D_ENGINE_BACKUP_ENCRYPTION_KEY_FILE: keyFile,
       D_ENGINE_JOIN: "n2:2380,https://n3:2380",
+      D_ENGINE_BOOTSTRAP: "",
     },
     { ...tls, D_ENGINE_PEER_TLS_CERT_NAMES: "n1,n2", D_ENGINE_INITIAL_CLUSTER_STATE: "existing" },
     { ...tls, D_ENGINE_PEER_TLS_CERT_HOSTS: "n1,n2" },
@@ -168,18 +168,12 @@ test("etcd's names are the only aliases, and ours override them with a warning",
       alias,
     );
   const env = { D_ENGINE_QUOTA_BACKEND_BYTES: "5000", D_ENGINE_HEARTBEAT: "50", D_ENGINE_HEARTBEAT_INTERVAL: "60" };
-  const guesses = { D_ENGINE_JOIN_KEY: KEY, D_ENGINE_PEER_TLS_CA: "ca.pem", D_ENGINE_TIMEOUT: "5s" };
   const warnings: string[] = [];
   const log = ({ level, message }: LogRecord): void => void (level === "warn" && warnings.push(message));
   const served = buildNodeConfig(loadConfig(serve.parseLine([]).line, env).config).engine;
-  for (const { limits, heartbeatMs } of [await complete({ env: { ...env, ...guesses }, log }), served])
+  for (const { limits, heartbeatMs } of [await complete({ env, log }), served])
     assert.deepEqual([limits?.maxDataBytes, heartbeatMs], [5_000, 50]);
-  assert.deepEqual(warnings, [
-    "D_ENGINE_HEARTBEAT_INTERVAL is ignored, because D_ENGINE_HEARTBEAT is set too",
-    "unrecognized environment variable D_ENGINE_JOIN_KEY; did you mean D_ENGINE_PEER_JOIN_KEY?",
-    "unrecognized environment variable D_ENGINE_PEER_TLS_CA; did you mean D_ENGINE_PEER_TLS_CA_FILE?",
-    "there is no variable D_ENGINE_TIMEOUT; pass the option timeoutMs to Engine.open",
-  ]);
+  assert.deepEqual(warnings, ["D_ENGINE_HEARTBEAT_INTERVAL is ignored, because D_ENGINE_HEARTBEAT is set too"]);
   await assert.rejects(complete({ env: { D_ENGINE_LISTEN_PEER_URLS: "a" } }), /D_ENGINE_LISTEN_PEER_URLS: /);
 });
 
@@ -213,51 +207,99 @@ test("changing the options after the call has no effect", async () => {
     name: "n1",
     peer: { listen: "a:1" },
     join: ["b:1"],
-    limits: {},
   });
 });
 
-test("empty variables, those of etcd, of the server and of Kubernetes Services set no option", async () => {
+test("empty variables, those of etcd, of the server, of Kubernetes Services and of Docker links set no option", async () => {
   const links = {
     D_ENGINE_PORT: "tcp://10.0.0.1:2379",
     D_ENGINE_PORT_2379_TCP_ADDR: "10.0.0.1",
     D_ENGINE_SERVICE_HOST: "10.0.0.1",
+    D_ENGINE_PEERS_SERVICE_PORT: "2380",
+    D_ENGINE_NAME: "/web/d-engine",
+    D_ENGINE_ENV_NODE_VERSION: "26",
   };
   const env = { ...links, D_ENGINE_JOIN: "", ETCD_NAME: "etcd", D_ENGINE_LOG_LEVEL: "loud", D_ENGINE_FORCE_NEW_CLUSTER: "false" };
   assert.deepEqual(await complete({ env }), { dataDir: defaultDataDir() });
   assert.deepEqual(loadConfig(serve.parseLine([]).line, links).notices, []);
 
   const records: LogRecord[] = [];
-  await complete({ env: { ...links, D_ENGINE_PEER_JOIN_KEY: KEY, D_ENGINE_JION: "a:1" }, log: (record) => records.push(record) });
+  await complete({
+    env: { ...links, D_ENGINE_PEER_JOIN_KEY: KEY, D_ENGINE_LOG_LEVEL: "info" },
+    log: (record) => records.push(record),
+  });
   assert.deepEqual(
     records.map(({ fields }) => fields),
-    [{}, { used: "D_ENGINE_PEER_JOIN_KEY", ignored: "D_ENGINE_JION" }],
+    [{ used: "D_ENGINE_PEER_JOIN_KEY", ignored: "D_ENGINE_LOG_LEVEL" }],
   );
 });
 
 /** @guarantee environment-variables */
-test("a mistyped variable is reported with the closest name, even without a logger", async () => {
-  const others = [
-    ...SETTINGS.flatMap(({ name }) => (/^(?:discovery|bootstrap)-/.test(name) ? [] : name)),
-    "endpoints",
-    "output",
-    "user",
-    "password",
-    "token",
-    "lock-key",
-  ]
+test("an unknown variable is rejected with the nearest name, by Engine.open and by the CLI", async () => {
+  const others = [...SETTINGS.map(({ name }) => name), "endpoints", "output", "user", "password", "token", "lock-key", "job-id"]
     .filter((name) => !MEMBER_SETTINGS.some((setting) => setting.name === name))
     .map((name) => [variableName(name), "false"]);
-  const env = { ...Object.fromEntries(others), D_ENGINE_DATADIR: "data", D_ENGINE_DISCOVERY_URL: "dns:app" };
-  const warnings: string[] = [];
-  await complete({ env, log: ({ level, message }) => void (level === "warn" && warnings.push(message)) });
-  assert.deepEqual(warnings, [
-    "unrecognized environment variable D_ENGINE_DATADIR; did you mean D_ENGINE_DATA_DIR?",
-    "unrecognized environment variable D_ENGINE_DISCOVERY_URL; did you mean D_ENGINE_DISCOVERY?",
-  ]);
-  const warned = once(process, "warning");
-  await complete({ env: { D_ENGINE_JION: "a:1" } });
-  assert.match(String(await warned), /D_ENGINE_JION; did you mean D_ENGINE_JOIN\?/);
+  await complete({ env: Object.fromEntries(others) });
+  for (const [name, advice] of [
+    ["D_ENGINE_DATADIR", "did you mean D_ENGINE_DATA_DIR?"],
+    ["D_ENGINE_BOOTSRAP", "did you mean D_ENGINE_BOOTSTRAP?"],
+    ["D_ENGINE_JION", "did you mean D_ENGINE_JOIN?"],
+    ["D_ENGINE_DISCOVERY_URL", "did you mean D_ENGINE_DISCOVERY?"],
+    ["D_ENGINE_JOIN_KEY", "did you mean D_ENGINE_PEER_JOIN_KEY?"],
+    ["D_ENGINE_PEER_TLS_CA", "did you mean D_ENGINE_PEER_TLS_CA_FILE?"],
+    ["D_ENGINE_ENDPOINT", "did you mean D_ENGINE_ENDPOINTS?"],
+    ["D_ENGINE_PEER_PORT", "did you mean D_ENGINE_PEER_"],
+    ["D_ENGINE_SOMETHING_ELSE_ENTIRELY", "did you mean D_ENGINE_"],
+    ["d_engine_join", "did you mean D_ENGINE_JOIN?"],
+    ["D_ENGINE_LEASE_TTL", "pass the option leaseTtlMs to Engine.open"],
+  ] as const) {
+    const environment = { [name]: "2380" };
+    await assert.rejects(complete({ env: environment }), (error: Error) => error.message.includes(advice), name);
+    const { code, stderr } = await run(["config", "check"], { environment });
+    assert.ok(code === 2 && stderr.includes(advice), stderr);
+  }
+});
+
+test("a byte order mark before a name and a carriage return after a value change nothing", async () => {
+  const env = { "\uFEFFD_ENGINE_DATA_DIR": "/d", D_ENGINE_NAME: "n1\r", D_ENGINE_JOIN: "\r", D_ENGINE_UNSAFE_NO_FSYNC: "Yes\r" };
+  assert.deepEqual(await complete({ env }), { dataDir: "/d", name: "n1", unsafeNoFsync: true });
+});
+
+/** @guarantee environment-variables */
+test("a path with stray whitespace, quotes or an unexpanded name is rejected", async () => {
+  const directory = temporaryDirectory();
+  for (const dataDir of [
+    `${directory}/a\r`,
+    `${directory}/a `,
+    ` ${directory}/a`,
+    `"${directory}/a"`,
+    "~/a",
+    "$HOME/a",
+    "s3://b/a",
+  ]) {
+    await assert.rejects(Engine.open({ env: { D_ENGINE_DATA_DIR: dataDir } }), { code: "INVALID_ARGUMENT" }, dataDir);
+    await assert.rejects(Engine.open({ dataDir, env: false }), { code: "INVALID_ARGUMENT" }, dataDir);
+    assert.equal((await run(["config", "check", "--data-dir", dataDir])).code, 2, dataDir);
+  }
+});
+
+/** @guarantee environment-variables */
+test("in production, a new store needs a location, but an existing one stays where it is", async (context) => {
+  const cwd = temporaryDirectory();
+  writeFileSync(
+    path.join(cwd, "app.mjs"),
+    `import { Engine } from ${JSON.stringify(new URL("../index.ts", import.meta.url))};
+    const open = (NODE_ENV) => Engine.open({ thread: "inline", unsafeNoFsync: true, env: { NODE_ENV } });
+    for (const mode of ["production", "development", "production"])
+      console.log(await open(mode).then((engine) => engine.close().then(() => "opened"), (error) => error.message));`,
+  );
+  const app = new CliProcess(context, ["app.mjs"], { command: [process.execPath], cwd });
+  await app.exited;
+  assert.match(app.stdout, /^dataDir: is required with NODE_ENV=production.*D_ENGINE_DATA_DIR.*\nopened\nopened\n$/);
+  const env = { NODE_ENV: "production" };
+  const check = (...args: string[]): Promise<number> =>
+    run(["config", "check", "--name", "unused", ...args], { environment: env }).then(({ code }) => code);
+  assert.deepEqual([await check(), await check("--data-dir", cwd), await check("--if-wiped", "replace")], [2, 0, 0]);
 });
 
 /** @guarantee environment-variables */
@@ -266,7 +308,7 @@ test("invalid and unsafe variables are rejected by name, before anything is crea
   const exposed = { D_ENGINE_PEER_LISTEN: "http://10.0.0.1:2380" };
   for (const [env, message] of [
     [{ D_ENGINE_ELECTION_TIMEOUT: "soon" }, /D_ENGINE_ELECTION_TIMEOUT must be a duration/],
-    [{ D_ENGINE_JOIN: "no-port" }, /D_ENGINE_JOIN: "http:\/\/no-port" must have a host and a port/],
+    [{ D_ENGINE_JOIN: "no-port" }, /D_ENGINE_JOIN: "no-port" must have a host and a port/],
     [{ D_ENGINE_BACKUP_INTERVAL: "5s" }, /require D_ENGINE_BACKUP_URL/],
     [
       { D_ENGINE_PEER_JOIN_KEY: KEY, D_ENGINE_PEER_JOIN_KEY_FILE: "key" },
@@ -279,6 +321,11 @@ test("invalid and unsafe variables are rejected by name, before anything is crea
     ],
     [exposed, /a joinKey \(D_ENGINE_PEER_JOIN_KEY\), or insecure: true \(the environment sets D_ENGINE_PEER_LISTEN\)/],
     [{ ...exposed, D_ENGINE_PEER_JOIN_KEY: "hunter2" }, /^(?!.*hunter2).*at least 32 characters/],
+    [{ D_ENGINE_PEER_LISTEN: "127.0.0.1:2380", D_ENGINE_BOOTSTRAP: "" }, /describe no cluster/],
+    [{ D_ENGINE_PEER_LISTEN: "127.0.0.1:2380", D_ENGINE_BOOTSTRAP: "," }, /D_ENGINE_BOOTSTRAP lists no members/],
+    [{ D_ENGINE_PEER_LISTEN: "127.0.0.1:2380", D_ENGINE_BOOTSTRAP: "true", D_ENGINE_JOIN: "a:1" }, /cannot be combined/],
+    [{ D_ENGINE_ROLE: "learner" }, /describe no cluster/],
+    [{ D_ENGINE_PEER_JOIN_KEY_FILE: KEY }, /^env: failed to read D_ENGINE_PEER_JOIN_KEY_FILE: ENOENT$/],
     [{ D_ENGINE_DISCOVERY_SRV: "example.org" }, /D_ENGINE_DISCOVERY_SRV applies only to `d-engine serve`/],
     [{ D_ENGINE_DATA_DIR: `${dataDir}-other` }, /but D_ENGINE_DATA_DIR is .*pass env: false/],
   ] as const)
@@ -289,7 +336,7 @@ test("invalid and unsafe variables are rejected by name, before anything is crea
 test("the CLI takes no secret as a flag, and does not print one", async () => {
   assert.match((await run(["config", "check", "--peer-join-key", KEY])).stderr, /unknown/);
   const environment = { D_ENGINE_PEER_LISTEN: "https://127.0.0.1:2380", D_ENGINE_PEER_JOIN_KEY: KEY };
-  const { stdout, stderr } = await run(["config", "print"], { environment });
+  const { stdout, stderr } = await run(["config", "print", "--bootstrap=true"], { environment });
   assert.match(stdout, /^peer-listen: /m, stderr);
   assert.ok(!stdout.includes(KEY));
 });
@@ -298,7 +345,7 @@ test("the same program runs alone without variables, and as a cluster with them"
   const cwd = temporaryDirectory();
   writeFileSync(
     path.join(cwd, "app.mjs"),
-    `import { Engine } from ${JSON.stringify(new URL("../../index.ts", import.meta.url))};
+    `import { Engine } from ${JSON.stringify(new URL("../index.ts", import.meta.url))};
     const quick = { thread: "inline", unsafeNoFsync: true, timeoutMs: Infinity };
     const engines = [await Engine.open(quick), await Engine.open({ ...quick, dataDir: "memory:" })];
     engines.push(await Engine.open({ ...quick, dataDir: String(process.pid), env: false }));

@@ -2,26 +2,16 @@
  * Certificates for peer connections. Converts the `peer.tls` option into the transport's TLS
  * configuration, at startup and on every renewal.
  */
-import { invalidArgument } from "../../errors.ts";
-import { certificateRules } from "../../host/tls/certificate-rules.ts";
-import type { TlsConfig } from "../../transport/peer-tls.ts";
-import { checkFlag, checkNonEmptyString, checkOptions, describeValue } from "../../client/validation.ts";
-import { readCertificate, type CertificateSource, type LoadedCertificate, type CertificatePems } from "./certificate.ts";
-
-const OPTIONS: ReadonlySet<string> = new Set([
-  "cert",
-  "key",
-  "ca",
-  "crl",
-  "client",
-  "certNames",
-  "certHosts",
-  "certUris",
-  "optional",
-  "serverName",
-  "rejectUnauthorized",
-]);
-const KNOWN_CLIENT_OPTIONS: ReadonlySet<string> = new Set(["cert", "key"]);
+import { invalidArgument } from "../errors.ts";
+import { certificateRules } from "../host/tls/certificate-rules.ts";
+import type { TlsConfig } from "../transport/peer-tls.ts";
+import { describeValue } from "../client/validation.ts";
+import {
+  readCertificate,
+  type CertificateSource,
+  type LoadedCertificate,
+  type CertificatePems,
+} from "../host/tls/certificate.ts";
 
 /** The `peer.tls` option. */
 export interface PeerTlsOptions {
@@ -84,17 +74,27 @@ export interface PeerCertificateConfig extends LoadedCertificate, Omit<PeerTlsOp
   readonly client: LoadedCertificate | undefined;
 }
 
+/**
+ * Who is admitted on the peer port:
+ *
+ *   - "anyone": there is no check.
+ *   - "ca": any holder of a certificate from the peer CA.
+ *   - "members": only holders of an allowed name or the join key. Also used for a node without a
+ *     peer port.
+ */
+export type PeerAdmission = "anyone" | "ca" | "members";
+
+export interface CertificateSettings {
+  /** The peer certificate. The thread that opened the node watches its files. */
+  readonly peerCertificate: PeerCertificateConfig | undefined;
+  /** Who is admitted on the peer port. Set only on the thread that opened the node. */
+  readonly peerAdmission?: PeerAdmission | undefined;
+}
+
 /** `host` is the host at which peers reach this member, if they do. Throws INVALID_ARGUMENT. */
 export function readPeerCertificate(tls: PeerTlsOptions, host: string | undefined): PeerCertificateConfig {
-  checkOptions(tls, OPTIONS, "peer.tls");
   const { cert, key, ca, crl, client } = tls;
   const { certNames, certHosts, certUris, serverName, rejectUnauthorized = true, optional = false } = tls;
-  checkCertNames(certNames, "peer.tls.certNames");
-  checkCertNames(certHosts, "peer.tls.certHosts");
-  checkCertUris(certUris, "peer.tls.certUris");
-  checkFlag(optional, "peer.tls.optional");
-  checkFlag(rejectUnauthorized, "peer.tls.rejectUnauthorized");
-  if (serverName !== undefined) checkNonEmptyString(serverName, "peer.tls.serverName");
   if ((optional || !rejectUnauthorized) && (crl ?? certNames ?? certHosts ?? certUris) !== undefined)
     throw invalidArgument(
       optional ? "peer.tls.optional" : "peer.tls.rejectUnauthorized",
@@ -126,7 +126,6 @@ export function readPeerCertificate(tls: PeerTlsOptions, host: string | undefine
 
 function readClientCertificate(client: PeerTlsOptions["client"], server: CertificateSource): LoadedCertificate | undefined {
   if (client === undefined) return undefined;
-  checkOptions(client, KNOWN_CLIENT_OPTIONS, "peer.tls.client");
   const { ca, mustChainToCa } = server;
   const uses = mustChainToCa ? (["client"] as const) : [];
   // Used only for outgoing connections, so it need not cover this host.

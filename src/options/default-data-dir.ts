@@ -2,13 +2,12 @@
 // oxlint-disable-next-line no-restricted-imports -- runs once, before the disk thread starts
 import { existsSync, readFileSync, realpathSync, statSync } from "node:fs";
 import { dirname, isAbsolute, join, sep } from "node:path";
-import type { LogOption } from "../../client/logger.ts";
-import { callLogger } from "../../client/settings.ts";
-import { bestEffort } from "../../host/best-effort.ts";
-import { locateProcess, printNotice, type ProcessLocation } from "../../host/process/node-process.ts";
+import type { LogOption } from "../client/logger.ts";
+import { callLogger } from "../client/settings.ts";
+import { bestEffort } from "../host/best-effort.ts";
+import { locateProcess, printNotice, type ProcessLocation } from "../host/process/node-process.ts";
 
 /** Hidden, because `pm2 --watch` restarts the application whenever another file of the project changes. */
-/** It is hidden, because `pm2 --watch` restarts at each write to a visible directory. */
 const DATA_DIR_DEFAULT = ".d-engine-data";
 const LOCKFILES: readonly string[] = ["package-lock.json", "pnpm-lock.yaml", "yarn.lock", "bun.lock", "bun.lockb", "deno.lock"];
 const STICKY = 0o1000;

@@ -1,10 +1,10 @@
 import assert from "node:assert/strict";
 import { X509Certificate } from "node:crypto";
 import { test } from "node:test";
-import { createCertificate, generatePrivateKey, type KeyPair } from "../../host/tls/node-x509.ts";
+import { createCertificate, generatePrivateKey, type KeyPair } from "./node-x509.ts";
 import { revocationList } from "../../cli/test/revocation-list.ts";
 import { EngineError } from "../../errors.ts";
-import { crlToPem } from "../../host/tls/node-pem.ts";
+import { crlToPem } from "./node-pem.ts";
 import { parseRevokedSerials } from "./crl.ts";
 
 function createCa(): KeyPair {

@@ -1,14 +1,11 @@
-/** Types, validation and defaults for the `audit` option of Engine.open. */
-import { resolve } from "node:path";
-import { invalidArgument } from "../../errors.ts";
-import { STANDARD_OUTPUT } from "../../host/files/node-line-output.ts";
-import { checkChoice, checkNumber, checkOptions, describeValue } from "../../client/validation.ts";
-import {
-  AUDIT_BUFFER_BYTES_DEFAULT,
-  AUDIT_BUFFER_BYTES_MIN,
-  AUDIT_BUFFER_BYTES_MAX,
-  AUDIT_REJECTIONS_PER_SECOND_DEFAULT,
-} from "../limits.ts";
+/** The types of the `audit` option of Engine.open, and its rules. */
+// oxlint-disable-next-line no-restricted-imports -- only a type
+import type { MessagePort } from "node:worker_threads";
+import { checkChoice, checkOptions, describeValue } from "../client/validation.ts";
+import { invalidArgument } from "../errors.ts";
+import { SettingError } from "./setting.ts";
+import { quoteValue } from "./setting-values.ts";
+import type { SettingsReader } from "./settings-reader.ts";
 
 /** Maximum number of omit rules, each of which is tested against every event. */
 const AUDIT_OMIT_RULES_MAX = 100;
@@ -60,31 +57,33 @@ export interface AuditOptions {
 /** The option with defaults applied, as plain data. */
 export type AuditSettings = { readonly [Name in keyof AuditOptions]-?: NonNullable<AuditOptions[Name]> };
 
-const OPTION_NAMES: ReadonlySet<string> = new Set(["to", "omit", "maxBufferBytes", "maxRejectionsPerSecond"]);
-const RULE_OPTION_NAMES: ReadonlySet<string> = new Set(["users", "operations", "prefixes", "outcomes"]);
+/** Connects another thread to the writer. The port must be transferred. */
+export interface AuditLink {
+  readonly counts: BigInt64Array;
+  readonly port: MessagePort;
+}
+
+/** Per-thread settings. Only attached threads have a `link`. */
+export type ThreadAuditSettings = AuditSettings & { readonly link?: AuditLink };
+
+/** Maps each key in the setting to the rule list that it appends to. */
+const RULE_FIELDS: ReadonlyMap<string, keyof AuditRule> = new Map([
+  ["user", "users"],
+  ["operation", "operations"],
+  ["prefix", "prefixes"],
+  ["outcome", "outcomes"],
+] as const);
 const OUTCOMES: readonly AuditOutcome[] = ["ok", "denied", "unauthenticated", "failed", "unknown"];
 
 /** Throws INVALID_ARGUMENT. */
-export function resolveAudit(options: AuditOptions | undefined): AuditSettings | undefined {
-  if (options === undefined) return undefined;
-  checkOptions(options, OPTION_NAMES, "audit");
-  const {
-    to,
-    omit = [],
-    maxBufferBytes = AUDIT_BUFFER_BYTES_DEFAULT,
-    maxRejectionsPerSecond = AUDIT_REJECTIONS_PER_SECOND_DEFAULT,
-  } = options;
-  if (typeof to !== "string" || to === "")
-    throw invalidArgument("audit.to", `must be a path or "${STANDARD_OUTPUT}", not ${describeValue(to)}`);
-  if (!Array.isArray(omit) || omit.length > AUDIT_OMIT_RULES_MAX)
+export function checkAuditRules(rules: readonly AuditRule[]): void {
+  if (!Array.isArray(rules) || rules.length > AUDIT_OMIT_RULES_MAX)
     throw invalidArgument("audit.omit", `must be an array of at most ${AUDIT_OMIT_RULES_MAX} rules`);
-  checkNumber(maxBufferBytes, "audit.maxBufferBytes", { min: AUDIT_BUFFER_BYTES_MIN, max: AUDIT_BUFFER_BYTES_MAX });
-  checkNumber(maxRejectionsPerSecond, "audit.maxRejectionsPerSecond", { min: 1 });
-  return { to: to === STANDARD_OUTPUT ? to : resolve(to), omit: omit.map(validateRule), maxBufferBytes, maxRejectionsPerSecond };
+  for (const rule of rules) checkRule(rule as AuditRule);
 }
 
-function validateRule(rule: AuditRule): AuditRule {
-  checkOptions(rule ?? null, RULE_OPTION_NAMES, "audit.omit");
+function checkRule(rule: AuditRule): void {
+  checkOptions(rule ?? null, new Set(RULE_FIELDS.values()), "audit.omit");
   const lists = Object.entries(rule).filter(([, list]) => list !== undefined);
   if (lists.length === 0) throw invalidArgument("audit.omit", "an empty rule would omit every line");
   for (const [name, list] of lists) {
@@ -92,5 +91,24 @@ function validateRule(rule: AuditRule): AuditRule {
       throw invalidArgument("audit.omit", `${name} must be a non-empty array of strings, not ${describeValue(list)}`);
   }
   for (const outcome of rule.outcomes ?? []) checkChoice(outcome, "audit.omit", OUTCOMES);
-  return Object.fromEntries(lists.map(([name, list]) => [name, [...(list as string[])]]));
+}
+
+/** Throws SettingError. */
+export function readAuditRules(settings: SettingsReader, name: string): readonly AuditRule[] | undefined {
+  return settings.list(name)?.map((text) => parseAuditRule(text, settings.nameOf(name)));
+}
+
+/** Parses a rule such as "user=a&user=b&prefix=/c/". "%26" escapes "&", and "%2C" escapes ",". */
+function parseAuditRule(text: string, setting: string): AuditRule {
+  const rule: Record<string, string[]> = {};
+  for (const [key, value] of new URLSearchParams(text.replaceAll("+", "%2B"))) {
+    const field = RULE_FIELDS.get(key);
+    if (field === undefined || value === "")
+      throw new SettingError(
+        `${setting}: invalid rule ${quoteValue(text)}: ` +
+          "expected only user=, operation=, prefix= and outcome=, each with a value",
+      );
+    (rule[field] ??= []).push(value);
+  }
+  return rule;
 }

@@ -1,15 +1,16 @@
 /**
- * Validates the bootstrap list against this member's other options. Mismatched lists on different
+ * Validates `bootstrap` and `join` against this member's other options. Mismatched lists on different
  * members cannot be detected here; the members detect and log that while waiting for each other
  * (node/membership/formation/bootstrap-logger.ts).
  */
-import { isIP } from "../../host/node-builtins.ts";
-import { isMemberName } from "../../core/raft/configuration-codec.ts";
-import { invalidArgument } from "../../errors.ts";
-import type { PeerListener } from "../../node/context/node-options.ts";
-import { formatMemberEndpoints, isLoopback, parseMemberEndpoints, type MemberEndpoint } from "../../host/network/address.ts";
-import { describeValue, isPlainRecord } from "../../client/validation.ts";
-import { MEMBERS_MAX } from "../../core/limits.ts";
+import { isIP } from "../host/node-builtins.ts";
+import { isMemberName } from "../core/raft/configuration-codec.ts";
+import { invalidArgument } from "../errors.ts";
+import type { EngineOptions } from "./engine-options.ts";
+import type { NodeOptions, PeerListener } from "../node/context/node-options.ts";
+import { formatMemberEndpoints, isLoopback, parseMemberEndpoints, type MemberEndpoint } from "../host/network/address.ts";
+import { describeValue, isPlainRecord } from "../client/validation.ts";
+import { MEMBERS_MAX } from "../core/limits.ts";
 
 /** Throws INVALID_ARGUMENT. */
 export function checkMemberName(name: unknown, argument: string): void {
@@ -24,20 +25,36 @@ function isPeerAddress(text: unknown): boolean {
   );
 }
 
-/** Throws INVALID_ARGUMENT. Returns a copy of the list. */
-export function checkJoin(join: unknown, peer: PeerListener | undefined, bootstrap: unknown): string[] {
+/** Throws INVALID_ARGUMENT. */
+export function checkJoin(join: unknown): void {
   if (!Array.isArray(join) || join.length === 0 || join.length > MEMBERS_MAX || !join.every(isPeerAddress))
     throw invalidArgument("join", `must be an array of 1 to ${MEMBERS_MAX} "host:port" addresses, got ${describeValue(join)}`);
-  if (peer === undefined) throw invalidArgument("peer", "peer.listen is required to join a cluster");
-  if (bootstrap !== undefined)
+}
+
+type Formation = Pick<NodeOptions, "bootstrap" | "bootstrapToken" | "join" | "staysLearner">;
+
+/** Returns copies. Throws INVALID_ARGUMENT. */
+export function resolveFormation(options: EngineOptions, peer: PeerListener | undefined): Formation {
+  const { bootstrap, bootstrapToken, join, discovery, role } = options;
+  if (join !== undefined && peer === undefined) throw invalidArgument("peer", "peer.listen is required to join a cluster");
+  if (join !== undefined && bootstrap !== undefined)
     throw invalidArgument("join", "cannot be combined with `bootstrap`: a node either creates a cluster or joins one");
-  return [...(join as readonly string[])];
+  const onlyDials = peer?.advertise === "";
+  if (onlyDials && ((discovery ?? join) === undefined || role === "voter"))
+    throw invalidArgument(
+      "peer.listen",
+      'a node that does not listen is a learner: it requires `discovery` or `join`, and cannot have the role "voter"',
+    );
+  // Without a list, the node bootstraps alone.
+  const members = bootstrap === true ? undefined : isPlainRecord(bootstrap) ? { ...bootstrap } : bootstrap;
+  if (members !== undefined) checkBootstrap(members, options.name, peer);
+  return { bootstrap: members, bootstrapToken, join: [...(join ?? [])], staysLearner: role === "learner" || onlyDials };
 }
 
 /** Throws INVALID_ARGUMENT. */
 export function checkBootstrap(bootstrap: Readonly<Record<string, string>>, name?: string, peer?: PeerListener): void {
   if (!isPlainRecord(bootstrap))
-    throw invalidArgument("bootstrap", `must be { name: "host:port", ... }, got ${describeValue(bootstrap)}`);
+    throw invalidArgument("bootstrap", `must be { name: "host:port", ... } or true, got ${describeValue(bootstrap)}`);
   const entries = Object.entries(bootstrap);
   if (entries.length === 0 || entries.length > MEMBERS_MAX)
     throw invalidArgument("bootstrap", `must have 1 to ${MEMBERS_MAX} members, got ${entries.length}`);

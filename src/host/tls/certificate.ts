@@ -3,11 +3,11 @@
  * together, so that a half-written file is caught here rather than by a peer.
  */
 import type { X509Certificate } from "node:crypto";
-import { createPrivateKey, createSecureContext, isIP, parseX509 } from "../../host/node-builtins.ts";
-import { allowsPurpose } from "../../host/tls/der.ts";
+import { createPrivateKey, createSecureContext, isIP, parseX509 } from "../node-builtins.ts";
+import { allowsPurpose } from "./der.ts";
 import { invalidArgument, blameArgument } from "../../errors.ts";
 import { parseRevokedSerials } from "./crl.ts";
-import { readPem } from "../../host/tls/node-pem.ts";
+import { isPem, readPem } from "./node-pem.ts";
 
 /** Maximum length of a certificate chain, so that CAs that sign each other cannot cause an endless walk. */
 const CERTIFICATE_CHAIN_LENGTH_MAX = 10;
@@ -114,12 +114,15 @@ export function certificateProblemsAt({ validFromMs, expiresAtMs, problems }: Ce
 export function parseCertificates(pem: string, argument: string): readonly X509Certificate[] {
   const blocks = pem.match(/-----BEGIN [A-Z0-9 ]*CERTIFICATE-----[^-]*-----END [A-Z0-9 ]*CERTIFICATE-----/g) ?? [];
   const headerCount = pem.match(/-----BEGIN [A-Z0-9 ]*CERTIFICATE-----/g)?.length ?? 0;
-  if (headerCount === 0) throw invalidArgument(argument, "no certificate found");
+  if (headerCount === 0)
+    throw invalidArgument(argument, "no certificate found; expected PEM in ASCII or UTF-8, not DER or UTF-16");
   if (blocks.length < headerCount) throw invalidArgument(argument, "certificate is truncated");
   return blocks.map((block, i) => blameArgument(argument, () => parseX509(block), `cannot parse certificate ${i + 1}`));
 }
 
 function checkKey(leaf: X509Certificate, key: string, option: string): void {
+  if (!isPem(key))
+    throw invalidArgument(`${option}.key`, "cannot parse private key: expected PEM in ASCII or UTF-8, not DER or UTF-16");
   const matches = blameArgument(`${option}.key`, () => leaf.checkPrivateKey(createPrivateKey(key)), "cannot parse private key");
   if (!matches) throw invalidArgument(`${option}.key`, "private key does not match the certificate");
 }

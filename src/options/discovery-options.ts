@@ -1,18 +1,18 @@
 /** Validates the `discovery` option, and fills in the defaults that let every replica have the same options. */
 import { hostname, networkInterfaces, type NetworkInterfaceInfo } from "node:os";
-import { findBucketProblem, isObjectStore, isPortableBucket } from "../../backup/options.ts";
-import { describeValue } from "../../client/validation.ts";
-import { MEMBER_NAME_LENGTH_MAX } from "../../core/limits.ts";
-import { isMemberId } from "../../core/raft/configuration-codec.ts";
-import { invalidArgument } from "../../errors.ts";
-import { formatMemberEndpoints, isWildcard, parseAddress } from "../../host/network/address.ts";
-import type { HostingPlatform } from "../../host/hosting-platform.ts";
+import { findBucketProblem, isObjectStore, isPortableBucket } from "../backup/options.ts";
+import { describeValue } from "../client/validation.ts";
+import { MEMBER_NAME_LENGTH_MAX } from "../core/limits.ts";
+import { isMemberId } from "../core/raft/configuration-codec.ts";
+import { invalidArgument } from "../errors.ts";
+import { formatMemberEndpoints, isWildcard, parseAddress } from "../host/network/address.ts";
+import type { HostingPlatform } from "../host/hosting-platform.ts";
 import type { EngineOptions } from "./engine-options.ts";
-import { isPostgresUrl } from "../../postgres/connection.ts";
-import type { StoreSource } from "../../client/backup-access.ts";
-import { createNodeClock } from "../../host/time/node-clock.ts";
-import { parsePastTime } from "../../host/time/time-text.ts";
-import { DISCOVERY_PEER_PORT, DISCOVERY_REMOVE_AFTER_MS_DEFAULT } from "../limits.ts";
+import { isPostgresUrl } from "../postgres/connection.ts";
+import type { StoreSource } from "../client/backup-access.ts";
+import { createNodeClock } from "../host/time/node-clock.ts";
+import { parsePastTime } from "../host/time/time-text.ts";
+import { DISCOVERY_PEER_PORT } from "./limits.ts";
 
 /** Maximum number of addresses that a replica advertises per IP family. The list must fit in the name of a file. */
 const DISCOVERY_FAMILY_ADDRESSES_MAX = 2;
@@ -41,11 +41,9 @@ export function resolveDiscovery(
   options: EngineOptions,
   platform: HostingPlatform | undefined,
 ): { readonly options: EngineOptions; readonly discovery: ResolvedDiscovery | undefined } {
-  const { discovery: url, abandonCluster, restoreTo, ifQuorumLost = "wait", signal, peer = {} } = options;
+  const { discovery: url, abandonCluster, restoreTo, ifQuorumLost, signal, peer = {} } = options;
   if (abandonCluster !== undefined && (url === undefined || !isMemberId(abandonCluster)))
     throw invalidArgument("abandonCluster", "requires `discovery`, and must be a cluster ID of 16 hexadecimal digits");
-  if (ifQuorumLost !== "wait" && ifQuorumLost !== "recover")
-    throw invalidArgument("ifQuorumLost", `must be "wait" or "recover", got ${describeValue(ifQuorumLost)}`);
   const recoversAutomatically = ifQuorumLost === "recover";
   if (recoversAutomatically && (url === undefined || options.backup === undefined))
     throw invalidArgument("ifQuorumLost", '"recover" requires `discovery` and `backup`, because it restores from the bucket');
@@ -67,9 +65,8 @@ export function resolveDiscovery(
   // Some platforms call every container "localhost", and replicas on one machine differ only in their ports.
   const host = /^(localhost\b.*)?$/.test(hostname()) ? address.host : hostname();
   const defaultName = (address.port === DISCOVERY_PEER_PORT ? host : `${host}-${address.port}`).slice(-MEMBER_NAME_LENGTH_MAX);
-  const { removeAfterMs = DISCOVERY_REMOVE_AFTER_MS_DEFAULT } = peer;
   return {
-    options: { ...options, ifWiped: "replace", peer: { ...peer, listen, advertise, removeAfterMs } },
+    options: { ...options, peer: { ...peer, listen, advertise } },
     discovery: {
       ...parseDiscoveryUrl(url, address.port),
       defaultName,
@@ -82,7 +79,7 @@ export function resolveDiscovery(
   };
 }
 
-function checkCombination({ dataDir, bootstrap, join, ifWiped, peer }: EngineOptions): void {
+function checkCombination({ dataDir, bootstrap, join, ifWiped }: EngineOptions): void {
   const conflicts = {
     "`bootstrap`": bootstrap !== undefined,
     "`join`": join !== undefined,
@@ -91,8 +88,6 @@ function checkCombination({ dataDir, bootstrap, join, ifWiped, peer }: EngineOpt
   };
   for (const [what, isSet] of Object.entries(conflicts))
     if (isSet) throw invalidArgument("discovery", `cannot be combined with ${what}`);
-  if (peer !== undefined && (typeof peer !== "object" || peer === null))
-    throw invalidArgument("peer", `must be an object, got ${describeValue(peer)}`);
 }
 
 /** Omits what may change while the deployment stays the same: credentials, endpoints, and the address of a database. */

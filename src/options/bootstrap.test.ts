@@ -7,14 +7,14 @@ import { writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { test } from "node:test";
 import { pathToFileURL } from "node:url";
-import { EngineError } from "../../errors.ts";
-import { LocalCluster } from "../../node/test/local-cluster.ts";
+import { EngineError } from "../errors.ts";
+import { LocalCluster } from "../node/test/local-cluster.ts";
 import type { EngineOptions } from "./engine-options.ts";
 import { resolveOptions } from "./resolve-options.ts";
-import type { LogRecord } from "../../client/settings.ts";
-import { openEngine } from "../../open/open-engine.ts";
-import { temporaryDirectory } from "../../../test/support/temporary-directory.ts";
-import { IS_WINDOWS, uncreatableDirectory } from "../../../test/support/platform.ts";
+import type { LogRecord } from "../client/settings.ts";
+import { openEngine } from "../open/open-engine.ts";
+import { temporaryDirectory } from "../../test/support/temporary-directory.ts";
+import { IS_WINDOWS, uncreatableDirectory } from "../../test/support/platform.ts";
 
 const directory = temporaryDirectory();
 
@@ -68,7 +68,7 @@ test("an error for an option of the wrong type describes the value", () => {
   const resolveWith = (options: object) => () => resolveOptions({ dataDir: "memory:", ...options } as EngineOptions);
   assert.throws(
     resolveWith({ bootstrap: ["10.0.0.1:2380"] }),
-    isInvalid("bootstrap", /must be \{ name: "host:port", \.\.\. \}, got an array/),
+    isInvalid("bootstrap", /must be \{ name: "host:port", \.\.\. \} or true, got an array/),
   );
   assert.throws(resolveWith({ bootstrap: "n1" }), isInvalid("bootstrap", /got "n1"/));
   assert.throws(

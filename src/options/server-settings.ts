@@ -2,39 +2,48 @@
  * The table of `d-engine serve` settings. Each name serves as a flag (`--data-dir`), a
  * configuration file key (`data-dir`) and an environment variable (`D_ENGINE_DATA_DIR` or
  * `ETCD_DATA_DIR`). The table drives all three, and docs/reference/cli.md is generated from it. The settings
- * that Engine.open shares are in engine/settings/member-settings.ts.
+ * that Engine.open shares derive from option-table.ts.
  *
  * It covers every flag of etcd 3.4 to 3.7. Flags that apply here are honored. Flags that have no
  * effect are accepted with a log message (`ignoredReason`). Flags are rejected (`isStrict`) if the
  * operator would be relying on behavior that this server lacks.
  */
-import { MEMBER_SETTINGS } from "../../engine/settings/member-settings.ts";
+import { BCRYPT_COSTS } from "../client/limits.ts";
+import { HTTP2_LIMITS } from "../rpc/limits.ts";
 import {
-  spellingsOf,
-  variableName,
-  SETTING_CONSTRUCTORS,
-  type Setting,
-  type SettingKind,
-  toDurationText,
-} from "../../engine/settings/setting.ts";
-import {
-  CONCURRENT_STREAMS_CEILING,
   CLIENT_ADDRESS_DEFAULT,
+  CONCURRENT_STREAMS_CEILING,
   CONCURRENT_STREAMS_DEFAULT,
   TOKEN_TTL_MS_DEFAULT,
   WATCH_PROGRESS_NOTIFY_MS_DEFAULT,
-} from "../../server/limits.ts";
-import { BCRYPT_COSTS } from "../../client/limits.ts";
-import { HTTP2_LIMITS } from "../../rpc/limits.ts";
+} from "./limits.ts";
+import { MEMBER_SETTINGS } from "./member-settings.ts";
+import { spellingsOf, variableName, type Setting, type SettingSyntax, type SettingValue } from "./setting.ts";
 
-const { text, list, number, flag, file, duration, choice } = SETTING_CONSTRUCTORS;
+const withPlaceholder =
+  (kind: Setting["kind"]) =>
+  (name: string, value: string, help: string, defaultValue?: SettingValue): Setting => ({
+    name,
+    kind,
+    value,
+    help,
+    defaultValue,
+  });
+const plain =
+  (syntax: SettingSyntax) =>
+  (name: string, help: string, defaultValue?: SettingValue): Setting => ({ name, ...syntax, help, defaultValue });
+
+const [text, list, number] = [withPlaceholder("text"), withPlaceholder("list"), withPlaceholder("number")];
+const [flag, file, duration] = [plain({ kind: "flag" }), plain({ kind: "path", value: "FILE" }), plain({ kind: "duration" })];
+const choice = (name: string, choices: readonly string[], help: string, defaultValue?: string): Setting =>
+  plain({ kind: "text", choices })(name, help, defaultValue);
 
 const SERVER_SETTINGS: readonly Setting[] = [
   list(
     "listen-client-urls",
     "URLS",
-    "URLs to listen on for client traffic: http, https, or unix and unixs with a path",
-    `http://${CLIENT_ADDRESS_DEFAULT}`,
+    "URLs or HOST:PORT addresses to listen on for client traffic: http, https, or unix and unixs with a path",
+    [`http://${CLIENT_ADDRESS_DEFAULT}`],
   ),
   list("listen-client-http-urls", "URLS", "Additional URLs to listen on for client traffic"),
   list("advertise-client-urls", "URLS", "URLs to advertise to clients. Default: the client listen URLs"),
@@ -49,7 +58,10 @@ const SERVER_SETTINGS: readonly Setting[] = [
     "force-new-cluster",
     "Create a single-member cluster from this member's data, once, to recover from permanent quorum loss",
   ),
-  flag("insecure", "Suppress the warning about client listeners without TLS that are reachable from other machines"),
+  flag(
+    "insecure",
+    "Serve clients without TLS at a HOST:PORT that other machines can reach. With an http URL, suppress the warning",
+  ),
   file("cert-file", "TLS certificate presented to clients"),
   file("key-file", "Private key for cert-file"),
   file("trusted-ca-file", "Require client certificates signed by this CA"),
@@ -81,7 +93,14 @@ const SERVER_SETTINGS: readonly Setting[] = [
     "Type of auth token to issue: simple, or jwt,sign-method=ES256,priv-key=FILE[,pub-key=FILE][,ttl=5m]",
     "simple",
   ),
-  number("auth-token-ttl", "SECONDS", "Idle time after which a simple token expires", TOKEN_TTL_MS_DEFAULT / 1_000),
+  {
+    ...duration(
+      "auth-token-ttl",
+      "Idle time after which a simple token expires. A number without a unit is seconds",
+      TOKEN_TTL_MS_DEFAULT,
+    ),
+    bareUnitMs: 1_000,
+  },
   flag("auth-token-ends-streams", "Close a watch or other stream when its token expires"),
   number("bcrypt-cost", "COST", "bcrypt cost factor for hashing new passwords, 4 to 31", BCRYPT_COSTS.default),
   text("oidc-issuer", "URL", "Also accept tokens from this OpenID Connect (OIDC) issuer"),
@@ -117,12 +136,12 @@ const SERVER_SETTINGS: readonly Setting[] = [
   duration(
     "grpc-keepalive-interval",
     "Send a keepalive ping to a client that has been idle for this long (0s to disable)",
-    toDurationText(HTTP2_LIMITS.keepaliveTimeMs),
+    HTTP2_LIMITS.keepaliveTimeMs,
   ),
   duration(
     "grpc-keepalive-timeout",
     "Time to wait for a keepalive response before closing the connection",
-    toDurationText(HTTP2_LIMITS.keepAliveTimeoutMs),
+    HTTP2_LIMITS.keepAliveTimeoutMs,
   ),
   list("listen-metrics-urls", "URLS", "URLs (http or https) that serve only /metrics, /health, /livez and /readyz"),
   choice(
@@ -134,7 +153,7 @@ const SERVER_SETTINGS: readonly Setting[] = [
     ...duration(
       "watch-progress-notify-interval",
       "Interval between progress notifications for idle watches that request them",
-      toDurationText(WATCH_PROGRESS_NOTIFY_MS_DEFAULT),
+      WATCH_PROGRESS_NOTIFY_MS_DEFAULT,
     ),
     aliases: ["experimental-watch-progress-notify-interval"],
   },
@@ -161,7 +180,7 @@ const SERVER_SETTINGS: readonly Setting[] = [
   flag("enable-grpc-gateway", "Enable etcd's JSON gateway", true),
   {
     ...choice("log-level", ["debug", "info", "warn", "error"], "Minimum log level", "info"),
-    synonyms: { dpanic: "error", panic: "error", fatal: "error" },
+    synonyms: { warning: "warn", dpanic: "error", panic: "error", fatal: "error" },
   },
   flag("debug", "Same as --log-level debug"),
   {
@@ -169,7 +188,7 @@ const SERVER_SETTINGS: readonly Setting[] = [
     synonyms: { console: "text" },
   },
   {
-    ...list("log-outputs", "stderr|stdout|FILE,...", "Log destinations. Files are reopened on SIGHUP", "stderr"),
+    ...list("log-outputs", "stderr|stdout|FILE,...", "Log destinations. Files are reopened on SIGHUP", ["stderr"]),
     aliases: ["log-output"],
   },
 ];
@@ -178,7 +197,7 @@ const SERVER_SETTINGS: readonly Setting[] = [
  * Defines etcd settings that are ignored for a common reason. Each is given as NAME, or as NAME=VALUE|VALUE with the values that
  * match what this server does anyway.
  */
-function ignored(ignoredReason: string, kind: SettingKind, settings: readonly string[]): readonly Setting[] {
+function ignored(ignoredReason: string, kind: Setting["kind"], settings: readonly string[]): readonly Setting[] {
   return settings.map((setting) => {
     const [name = "", values] = setting.split("=");
     return { name, kind, help: "", ignoredReason, ...(values === undefined ? {} : { equivalentValues: values.split("|") }) };
@@ -186,7 +205,7 @@ function ignored(ignoredReason: string, kind: SettingKind, settings: readonly st
 }
 
 /** Defines etcd settings that are rejected unless they have one of the listed values. */
-function rejected(ignoredReason: string, kind: SettingKind, settings: readonly string[]): readonly Setting[] {
+function rejected(ignoredReason: string, kind: Setting["kind"], settings: readonly string[]): readonly Setting[] {
   return ignored(ignoredReason, kind, settings).map((setting) => ({ ...setting, isStrict: true }));
 }
 
@@ -363,12 +382,13 @@ const ETCD_NAMES: ReadonlySet<string> = new Set(
   trusted-ca-file unsafe-no-fsync warning-unary-request-duration watch-progress-notify-interval`.split(/\s+/),
 );
 
+/** Returns whether etcd has a setting of this name. */
+export const isEtcdName = (name: string): boolean => ETCD_NAMES.has(name) || findSetting(name)?.ignoredReason !== undefined;
+
 /** Returns a setting's environment variables, such as D_ENGINE_DATA_DIR and ETCD_DATA_DIR. */
 export const environmentNames = (setting: Setting): readonly string[] =>
   spellingsOf(setting).flatMap((name) =>
-    setting.ignoredReason !== undefined || ETCD_NAMES.has(name)
-      ? [variableName(name), variableName(name, "ETCD_")]
-      : [variableName(name)],
+    isEtcdName(name) ? [variableName(name), variableName(name, "ETCD_")] : [variableName(name)],
   );
 
 /** Returns whether etcd 3.7 no longer reads this variable, so that a working deployment may set it to anything. */

@@ -2,9 +2,10 @@
  * Default limits for a node and its server, derived from the available memory. Explicit options
  * override them.
  */
-import type { QuotaCapacity } from "../../node/context/node-options.ts";
-import { DEFAULT_DATA_BYTES_CEILING } from "../limits.ts";
-import { PINNED_HISTORY_BYTES_MIN, PROPOSAL_PENDING_BYTES_DEFAULT } from "../../node/limits.ts";
+import type { QuotaCapacity } from "../node/context/node-options.ts";
+import { DEFAULT_DATA_BYTES_CEILING } from "./limits.ts";
+import { usableDataMemory, usableMemory } from "../host/memory/node-memory.ts";
+import { PINNED_HISTORY_BYTES_MIN, PROPOSAL_PENDING_BYTES_DEFAULT } from "../node/limits.ts";
 
 /** Memory per idle watch, including its client's stream. */
 const IDLE_WATCH_BYTES = 8_192;
@@ -46,6 +47,11 @@ export interface MemoryLimits {
 /** Returns the largest quotas that this much memory supports: a quarter of it, or three eighths without the usual reserve. */
 export function computeQuotaCapacity(dataMemoryBytes: number): QuotaCapacity {
   return { safeBytes: Math.floor(dataMemoryBytes / 4), maxBytes: Math.floor((dataMemoryBytes * 3) / 8) };
+}
+
+/** Returns the limits for this process. */
+export function readMemoryLimits(): MemoryLimits {
+  return computeMemoryLimits(usableMemory(), usableDataMemory());
 }
 
 /** `dataMemoryBytes` includes the memory outside the heap. */
