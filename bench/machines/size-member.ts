@@ -1,5 +1,6 @@
 /** Measures one shape of a large state in a process of its own, and prints the results as JSON. See size.ts. */
-import { setTimeout as sleep } from "node:timers/promises";
+import assert from "node:assert/strict";
+import { setImmediate as nextIteration, setTimeout as sleep } from "node:timers/promises";
 import { defineMachine, Engine } from "d-engine";
 
 type Account = { owner: string; balance: number; isOpen: boolean; currency?: string };
@@ -22,27 +23,30 @@ function all(accounts: Accounts): Iterable<Account> {
   return Array.isArray(accounts) ? accounts : accounts instanceof Map ? accounts.values() : Object.values(accounts);
 }
 
+function openAccounts(accounts: Accounts, from: number, to: number): void {
+  for (let id = from; id < to; id++) {
+    const account = { owner: `user-${id}`, balance: id, isOpen: true };
+    if (Array.isArray(accounts)) accounts.push(account);
+    else if (accounts instanceof Map) accounts.set(`a${id}`, account);
+    else accounts[`a${id}`] = account;
+  }
+}
+
+function sumOf(accounts: Accounts): number {
+  let sum = 0;
+  for (const { balance } of all(accounts)) sum += balance;
+  return sum;
+}
+
 function define(name: string) {
   return defineMachine({
     name,
     initial: { accounts: createAccounts(), bank: { accounts: createAccounts() } } as State,
     commands: {
-      open(state, { from, to }: { from: number; to: number }) {
-        const accounts = accountsOf(state);
-        for (let id = from; id < to; id++) {
-          const account = { owner: `user-${id}`, balance: id, isOpen: true };
-          if (Array.isArray(accounts)) accounts.push(account);
-          else if (accounts instanceof Map) accounts.set(`a${id}`, account);
-          else accounts[`a${id}`] = account;
-        }
-      },
+      open: (state, { from, to }: { from: number; to: number }) => openAccounts(accountsOf(state), from, to),
       deposit: (state, id: number) => ++find(accountsOf(state), id).balance,
       setScratch: (state, characters: number) => void (state.scratch = "x".repeat(characters)),
-      sum(state) {
-        let sum = 0;
-        for (const { balance } of all(accountsOf(state))) sum += balance;
-        return sum;
-      },
+      sum: (state) => sumOf(accountsOf(state)),
     },
   });
 }
@@ -131,8 +135,23 @@ async function measureLoops(): Promise<Record<string, number>> {
   return { loopUs, firstUpgradeQueryMs, upgradeQueryMs };
 }
 
+/** The floors: V8 rehashes a growing collection in one step, and lists an object's values slowly. */
+async function measurePlain(): Promise<Record<string, number>> {
+  const small = createAccounts();
+  openAccounts(small, 0, LOOP_ENTRIES);
+  sumOf(small);
+  const plainLoopUs = (await microsOf(10, 1, () => Promise.resolve(sumOf(small)))) / LOOP_ENTRIES;
+  const large = createAccounts();
+  const { stallMs } = await measure(async () => {
+    for (let from = 0; from < entries; from += 1_000) await nextIteration(openAccounts(large, from, from + 1_000));
+  });
+  return { plainLoopUs, plainStallMs: stallMs };
+}
+
 /** The store's size does not depend on the time between commands, so this needs no disk. */
 async function measureHistory(): Promise<Record<string, number>> {
+  const { revision } = await engine.put("key", "first");
+  await engine.put("key", "second");
   const counter = defineMachine({ name: "counter", initial: { count: 0 }, commands: { add: (state) => ++state.count } });
   await using machine = await engine.machine(counter);
   let maxBytes = 0;
@@ -140,9 +159,11 @@ async function measureHistory(): Promise<Record<string, number>> {
     await machine.execute("add");
     if (count % 1_000 === 0) maxBytes = Math.max(maxBytes, (await engine.maintenance.status()).dataBytes);
   }
+  assert.equal((await engine.get("key", { revision }))?.text(), "first");
   return { historyMiB: maxBytes / 2 ** 20 };
 }
 
-console.log(
-  JSON.stringify(shape === "history" ? await measureHistory() : { ...(await measureLoops()), ...(await measureLargeState()) }),
-);
+const figures: Record<string, number> = {};
+for (const run of shape === "history" ? [measureHistory] : [measurePlain, measureLoops, measureLargeState])
+  Object.assign(figures, await run());
+console.log(JSON.stringify(figures));

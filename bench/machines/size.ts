@@ -16,11 +16,13 @@ const ROWS: readonly (readonly [figure: string, label: string, unit: string, req
   ["snapshotMiB", "memory that it adds", "MiB", 100],
   ["snapshotMs", "its CPU time", "ms"],
   ["openStallMs", "longest stall of opening", "ms", 100],
+  ["plainStallMs", "  of plain JavaScript, filling the same collection in slices", "ms"],
   ["openMs", "CPU time of opening", "ms"],
   ["closeMs", "close() after one command", "ms", 100],
   ["firstUpgradeQueryMs", "first query after a command, during an upgrade", "ms"],
   ["upgradeQueryMs", "further queries during an upgrade", "ms", 0.1],
   ["loopUs", "a loop in a command, per entry", "us", 0.5],
+  ["plainLoopUs", "  the same loop in plain JavaScript", "us"],
   ["commandUs", "a small command, 100 callers", "us"],
   ["queryUs", "a small query, 100 callers", "us"],
 ];
@@ -53,6 +55,6 @@ export async function measureMachineSizes(context: BenchContext): Promise<void> 
 export async function measureMachineHistory(context: BenchContext): Promise<void> {
   const commands = context.quick ? 100_000 : 1_000_000;
   const { historyMiB } = await runMember(context, "history", "top", commands);
-  const name = `machine: largest size of a store that has only a counter, over ${round(commands)} single commands`;
+  const name = `machine: largest growth of a store with other keys, over ${round(commands)} single commands`;
   context.goals.push(summarize(name, [historyMiB!], { unit: "MiB", required: 32, comparison: "atMost" }));
 }
