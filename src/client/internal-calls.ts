@@ -20,6 +20,9 @@ import { ANY_STALENESS } from "../protocol/messages.ts";
 import { decodeLeasedResult, type LeasedLookup, type LeasedResult } from "../protocol/leased-lookup.ts";
 import type { RecordCopies } from "./record-copies.ts";
 import type { LocalReads } from "./data/reads.ts";
+import { runTransaction, type AnyTxnResult } from "./data/transactions.ts";
+import type { Txn } from "./transaction.ts";
+import type { TxnRecordOp } from "../core/kv/commands/txn-command.ts";
 import { LOOKUP_POLL_INTERVAL_MS } from "./limits.ts";
 
 /** An internal option of lease(): the lease ends with its process. The application's own leases may be meant to outlive it. */
@@ -53,10 +56,11 @@ export interface Placement {
 export interface LookupOptions extends CallOptions {
   readonly waitMs?: number;
   /**
-   * "lease" is only for the records of a command set that declares `isLeased`, and "eventual" accepts any local state. Defaults
-   * to a linearizable read.
+   * "lease" is only for the records of a command set that declares `isLeased`, and for machines. "eventual" accepts any
+   * local state, unless it has a `freshness`. Defaults to a linearizable read.
    */
   readonly consistency?: "linearizable" | "lease" | "eventual" | undefined;
+  readonly freshness?: { readonly maxStalenessMs: number | undefined };
 }
 
 const readWasDeleted = ({ deleted }: ResultReader): boolean => deleted > 0;
@@ -105,6 +109,11 @@ export class InternalCalls {
     });
   }
 
+  /** Runs a transaction that ends with a feature's command, if its comparisons hold. */
+  runInTxn(txn: Txn, key: Uint8Array, command: TxnRecordOp["command"], options: CallOptions): Promise<AnyTxnResult> {
+    return runTransaction(this.context, txn, options, { kind: "record", key, command });
+  }
+
   /**
    * Reads the records under `key`. With `waitMs`, the node may wait that long for the query's condition. If it
    * has no capacity for another long poll, the lookup is made after a short delay instead.
@@ -116,7 +125,7 @@ export class InternalCalls {
     const timeoutMs =
       waitMs === 0 ? timeout : Math.min(Number.MAX_SAFE_INTEGER, (timeout ?? context.settings.timeoutMs) + waitMs);
     const { consistency = "linearizable" } = options;
-    const maxStalenessMs = consistency === "eventual" ? ANY_STALENESS : undefined;
+    const { maxStalenessMs } = options.freshness ?? { maxStalenessMs: consistency === "eventual" ? ANY_STALENESS : undefined };
     const { call: id, reply } = context.calls.request<"listing">(timeoutMs, (call) => ({
       kind: "lookup",
       call,

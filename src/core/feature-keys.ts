@@ -24,6 +24,9 @@ export const RC4_STAMP_SUFFIX = ".held";
 /** Follows the reserved segment in the keys of state machines. */
 export const MACHINES_DIRECTORY = "machines/";
 
+/** Follows the prefix of a state machine in the key that identifies it. */
+export const MACHINE_HEAD_NAME = "head";
+
 /** Follows the name of a state machine in the key of its manifest. */
 export const MACHINE_MANIFEST_SUFFIX = "/control/machine-manifest";
 
@@ -42,6 +45,10 @@ export function stampKeyOf(candidateKey: string): string {
 /** Returns whether a key is the state of a feature, and not the application's data. */
 export function isFeatureKey(key: string): boolean {
   return key.includes(RESERVED_SEGMENT) || key.includes(LOCK_STATE_SEGMENT);
+}
+
+export function isMachinePrefix(prefix: Uint8Array): boolean {
+  return mapKey(prefix).includes(RESERVED_SEGMENT + MACHINES_DIRECTORY);
 }
 
 /** Returns whether this is a schedule's record of 1.0.0-rc.4. That key is not reserved, so it may be the application's own. */

@@ -1,8 +1,10 @@
 /** The features' parts of the state machine. Like src/core, they are pure. */
-import type { FeatureMachine, RecordContext, TxnMachine, RecordValidator } from "../core/kv/state/feature-machine.ts";
+import type { FeatureMachine, RecordContext, RecordValidator } from "../core/kv/state/feature-machine.ts";
 import { CacheMachine } from "./cache/state/cache-machine.ts";
 import { isCacheRecord } from "./cache/state/cache-records.ts";
 import type { CommandSets } from "./commands.ts";
+import { LogMachine } from "./machines/state/log-machine.ts";
+import { isMachineLogRecord } from "./machines/state/log-records.ts";
 import { QueueMachine } from "./queues/state/queue-machine.ts";
 import { QueueRecordValidator } from "./queues/state/records/record-validation.ts";
 import { isLimiterRecord } from "./rate-limits/state/counter-records.ts";
@@ -19,6 +21,7 @@ export interface FeatureMachines extends Appliers {
   readonly limiters: LimiterMachine;
   readonly webSessions: WebSessionMachine;
   readonly caches: CacheMachine;
+  readonly machineLogs: LogMachine;
 }
 
 /** Their order is that of their maintenance, and is therefore replicated. */
@@ -28,17 +31,18 @@ export function createFeatureMachines(context: RecordContext): FeatureMachines {
     limiters: new LimiterMachine(context),
     webSessions: new WebSessionMachine(context),
     caches: new CacheMachine(context),
+    machineLogs: new LogMachine(context),
   };
-}
-
-/** Returns the machine of TXN_COMMAND_SET. */
-export function txnMachineOf({ queues }: FeatureMachines): TxnMachine {
-  return queues;
 }
 
 /** Returns the validators for one restore. */
 export function createRecordValidators(): readonly RecordValidator[] {
-  return [new QueueRecordValidator(), { isValid: isLimiterRecord }, { isValid: isWebSessionRecord }];
+  return [
+    new QueueRecordValidator(),
+    { isValid: isLimiterRecord },
+    { isValid: isWebSessionRecord },
+    { isValid: isMachineLogRecord },
+  ];
 }
 
 export const EVICTABLE_RECORD_VALIDATORS: readonly RecordValidator[] = [{ isValid: isCacheRecord }];

@@ -2,6 +2,7 @@
  * Routes each call from a local caller to the component that serves it, rejects calls that cannot be
  * served, and tracks the earliest deadline among those that are pending.
  */
+import { isMachinePrefix } from "../core/feature-keys.ts";
 import { assert } from "../core/assert.ts";
 import { asEngineError, type EngineError, toWire } from "../errors.ts";
 import type { TlsConfig } from "../transport/peer-tls.ts";
@@ -100,7 +101,7 @@ export class CallRouter {
   }
 
   /** Calls `onReadable` once the state is recent enough. Reads wait for bootstrap, because the empty state is no valid result. */
-  read(read: ReadCall & { readonly kind?: string }, now: number, onReadable: () => void): void {
+  read(read: ReadCall & { readonly kind?: string; readonly key?: Uint8Array }, now: number, onReadable: () => void): void {
     const { call, consistency, minRevision, maxStalenessMs, timeoutMs } = read;
     const { reads, readLeases, housekeeping } = this.#options;
     const serve = (): void => {
@@ -108,7 +109,9 @@ export class CallRouter {
       if (read.kind !== "read") housekeeping.endReadOnly();
       onReadable();
     };
-    const index = read.kind === "lookup" && consistency === "lease" ? readLeases.use(now) : undefined;
+    // The writes to a machine's log wait for no read lease, so it is read under the leader's, like a key.
+    const isLeased = read.kind === "lookup" && consistency === "lease" && !isMachinePrefix(read.key!);
+    const index = isLeased ? readLeases.use(now) : undefined;
     reads.add({ call, consistency, minRevision, maxStalenessMs, timeoutMs, deadline: now + timeoutMs, serve }, index);
     this.#expireBy(now + timeoutMs);
   }

@@ -20,7 +20,7 @@ testMutants("test/simulation/machine-scenarios.ts", [
     "a query does not wait for the last entry",
     "partitions",
     /linearizability/,
-    [`${CLIENT}/machine-handle.ts`, "const revision = head?.modRevision ?? 0;", "const revision = 0;"],
+    [`${CLIENT}/machine-handle.ts`, "let revision = isLocal ?", "let revision = true ?"],
   ],
   [
     "an idempotency key is ignored",
@@ -45,10 +45,10 @@ testMutants("test/simulation/machine-scenarios.ts", [
     [`${CLIENT}/machine-replica.ts`, "commands.get(logged[0])!", "this.#code.newest.commands.get(logged[0])!"],
   ],
   [
-    "the tail is replayed in the order of its keys",
+    "a page of the log skips an entry",
     "crashes",
     /replicas equal|exactly once/,
-    [`${CLIENT}/machine-snapshots.ts`, "tail.toSorted((a, b) => a.modRevision - b.modRevision)", "tail"],
+    ["features/machines/state/log-machine.ts", "entries.at(-1)!.revision;", "entries.at(-1)!.revision + 1;"],
   ],
 ]);
 

@@ -14,7 +14,7 @@ import { toLeaseId, toBytes, toInterval } from "./arguments.ts";
 import type { Key, KeyRange, LeaseId, RangeOptions, Target, Value } from "../kv.ts";
 import type { Lease } from "../lease.ts";
 import { createRangeRequest, REVISION_FILTERS } from "./range-request.ts";
-import { TXN_COMMAND_SET } from "../../features/commands.ts";
+import { COMMAND_SETS } from "../../features/commands.ts";
 
 const EMPTY = new Uint8Array(0);
 const KNOWN_TXN: ReadonlySet<string> = new Set(["compare", "success", "failure"]);
@@ -188,7 +188,7 @@ function toIncrement(op: Readonly<Record<string, unknown>>): TxnCommandOp {
 
 function toRecordOp(job: unknown, budget: TxnBudget): TxnCommandOp {
   const { key, command: packed } = (job ?? {}) as { readonly key?: unknown; readonly command?: unknown };
-  const command = types.isUint8Array(packed) ? TXN_COMMAND_SET.read(budget.takeBytes(packed, true)) : undefined;
+  const command = types.isUint8Array(packed) ? COMMAND_SETS.queues.read(budget.takeBytes(packed, true)) : undefined;
   if (command === undefined || !types.isUint8Array(key))
     throw invalidArgument("op", "must be passed as Queue.addOp() returned it");
   return { kind: "record", key, command };

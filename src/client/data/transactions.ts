@@ -1,6 +1,6 @@
 /** Transactions. Each becomes either one command in the current tick's batch or one read. */
 import { packTxn } from "../../core/kv/commands/txn-codec.ts";
-import { isReadOnly, type TxnCommand, type TxnCommandOp } from "../../core/kv/commands/txn-command.ts";
+import { isReadOnly, type TxnCommand, type TxnCommandOp, type TxnRecordOp } from "../../core/kv/commands/txn-command.ts";
 import { isWideTxn } from "../../core/kv/commands/wide-commands.ts";
 import type { OpResultReader } from "../../core/kv/results/txn-result.ts";
 import { ResultReader } from "../../core/kv/results/result.ts";
@@ -18,17 +18,23 @@ import { maxTxnBytes, TxnBudget } from "../calls/txn-budget.ts";
 import { toTxnCommand } from "../calls/txn-arguments.ts";
 
 /** An untyped transaction result. The public type is more precise. */
-interface AnyTxnResult {
+export interface AnyTxnResult {
   readonly succeeded: boolean;
   readonly revision: number;
   readonly results: readonly unknown[];
 }
 
-/** `input` is validated against the public type at runtime. */
-export function runTransaction(context: SenderContext, input: unknown, options?: CallOptions): Promise<AnyTxnResult> {
+/** `input` is validated against the public type at runtime. A feature's `lastOp` follows its operations on success. */
+export function runTransaction(
+  context: SenderContext,
+  input: unknown,
+  options?: CallOptions,
+  lastOp?: TxnRecordOp,
+): Promise<AnyTxnResult> {
   try {
     const call = options === undefined ? undefined : context.checkCall(options);
-    const txn = toTxnCommand(input, new TxnBudget(context.settings));
+    const given = toTxnCommand(input, new TxnBudget(context.settings));
+    const txn = lastOp === undefined ? given : { ...given, success: [...given.success, lastOp] };
     return send(context, txn, call?.timeoutMs ?? context.defaultTimeout, call?.signal);
   } catch (error) {
     return Promise.reject(packingError(error) as Error);
@@ -140,6 +146,7 @@ function readOpResults(ops: readonly TxnCommandOp[], reader: OpResultReader): re
       case "delete":
         return { deleted: reader.number, revision, prevKvs: reader.kvs().map(createKeyValue) };
       case "record":
+        if (reader.number > 0) return reader.number;
         return { id: "id" in op.command ? decodeText(reader.kv()?.key ?? op.command.id) : undefined, added: reader.succeeded };
       case "range": {
         const createKv = op.request.keysOnly ? createKeyMeta : createKeyValue;

@@ -76,9 +76,11 @@ export function applyRateLimits(
 
 /**
  * A queue worker's polls are exempt, like keep-alives. Otherwise idle workers could use up the limit and leave none for claims.
- * So are the lookups that only maintain a client's read lease, because other users' writes wait for them.
+ * So are those of a machine's log, like watches, and the lookups that only maintain a client's read lease,
+ * because other users' writes wait for them.
  */
 function isExemptLookup(query: Uint8Array): boolean {
   const { kind, names }: { readonly kind?: unknown; readonly names?: unknown } = decodeJson(query) ?? {};
+  if (kind === "machineEntries") return true;
   return kind === "claimable" || kind === "worker" || (kind === "leased" && Array.isArray(names) && names.length === 0);
 }

@@ -7,7 +7,7 @@ import type { DocumentSchema } from "../../client/schema.ts";
 export interface MachineContext {
   /** The cluster's time when the command was sent. It goes backwards only to correct a clock that was over ten seconds ahead. */
   readonly sentAt: Date;
-  /** The command's position in the log. Commands that were sent together share it. */
+  /** The command's position in the machine's log. Commands that were sent together share it. */
   readonly revision: Revision;
   /** Returns a number from 0 up to, but not including, 1. Whoever may read the machine's keys can compute it. */
   readonly random: () => number;
@@ -150,7 +150,8 @@ export interface ExecuteOptions extends CallOptions {
    * INVALID_ARGUMENT if its command or input differs. Up to 256 characters. A machine remembers a key for 24 hours, but at
    * most the last 100,000 keys and 16 MiB of results.
    *
-   * A repeated error is a plain `Error` with the same `name`, `message` and `code`.
+   * A repeated error is a plain `Error` with the same `name`, `message` and `code`. Any other thrown value is repeated as
+   * it was, if it is plain data of up to 4 KiB.
    */
   readonly idempotencyKey?: string | undefined;
 }
@@ -175,7 +176,7 @@ export interface Machine<D extends AnyDefinedMachine = AnyDefinedMachine> extend
   readonly version: number;
   /**
    * The position that this process has applied. It includes every command whose execute() has settled here. Inside a query, it
-   * is the position of the state that the query sees.
+   * is the position of the state that the query sees. It only rises, but is not a revision of the store.
    */
   readonly revision: Revision;
   /**
@@ -223,7 +224,7 @@ export interface MachineInfo {
   readonly revision: Revision;
   /** The size of the encoded state in the latest snapshot, including its deltas. */
   readonly stateBytes: number;
-  /** What the snapshot and the log take in the store, compressed and without history. */
+  /** What the snapshot and the log take in the store, compressed. It includes the entries that are about to expire. */
   readonly storedBytes: number;
   /** The number of log entries that opening replays. Each holds up to 1,024 commands. */
   readonly tailEntries: number;

@@ -1,5 +1,5 @@
 /** The keys of a machine, and their values. docs/formats.md specifies them. */
-import { MACHINE_MANIFEST_SUFFIX, MACHINES_DIRECTORY, RESERVED_SEGMENT } from "../../core/feature-keys.ts";
+import { MACHINE_HEAD_NAME, MACHINE_MANIFEST_SUFFIX, MACHINES_DIRECTORY, RESERVED_SEGMENT } from "../../core/feature-keys.ts";
 import { EngineError, incompatibleError } from "../../errors.ts";
 import { deflateRawSync, inflateRawSync } from "../../host/node-builtins.ts";
 import { decodeJson } from "../../host/text.ts";
@@ -32,8 +32,9 @@ const DEFLATED = 1;
 export class MachineKeys {
   readonly name: string;
   readonly prefix: string;
-  /** Written with every entry. It therefore has the log's last revision, counts the entries, and identifies the machine. */
+  /** Identifies the machine. Format 1 writes it with every entry, so it has the log's last revision and counts the entries. */
   readonly head: string;
+  /** The prefix of the entries of format 1. Format 2 stores what follows it as the name of a record (state/log-records.ts). */
   readonly log: string;
   readonly snapshots: string;
   /** The prefix of all that follow. */
@@ -49,7 +50,7 @@ export class MachineKeys {
   constructor(namespace: string, name: string) {
     this.name = name;
     this.prefix = `${namespace}${RESERVED_SEGMENT}${MACHINES_DIRECTORY}${name}/`;
-    this.head = `${this.prefix}head`;
+    this.head = this.prefix + MACHINE_HEAD_NAME;
     this.log = `${this.prefix}log/`;
     this.snapshots = `${this.prefix}snapshots/`;
     this.control = `${this.prefix}control/`;
@@ -120,6 +121,8 @@ export interface ReplicaPosition {
   writesHash: number;
 }
 
+export type CommandCalls = readonly [command: string, calls: number, checkDueAtMs: number];
+
 /** Describes the current snapshot, whose chunks hold a base and its deltas. */
 export interface SnapshotManifest extends Readonly<ReplicaPosition> {
   readonly id: string;
@@ -134,7 +137,7 @@ export interface SnapshotManifest extends Readonly<ReplicaPosition> {
   /** The ID of the next object, or 0 if the state is not tracked. */
   readonly nextId: number;
   /** The counts of the determinism checker. */
-  readonly calls: readonly (readonly [command: string, calls: number])[];
+  readonly calls: readonly CommandCalls[];
   /** How long the last base or delta took to encode, which other processes use to estimate their own cost. */
   readonly encodeMs: number;
 }

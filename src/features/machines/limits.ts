@@ -8,6 +8,8 @@ export const MACHINE_SLICE_MS = 5;
 export const SMALL_STATE_BYTES_MAX: number = 256 << 10;
 /** A command that no process has got past for this long probably never returns. */
 export const MACHINE_HUNG_MS = 10_000;
+/** How long a result, or a process that opens, waits for a verdict while all commands have the same source. */
+export const MACHINE_PROBATION_WAIT_MS = 1_000;
 
 // client/checkpointer.ts
 /** Minimum time between two comparisons of digests. It grows with their cost, and with the number of processes. */
@@ -16,6 +18,10 @@ export const MACHINE_CHECK_INTERVAL_MS = 1_000;
 export const MACHINE_BACKOFF_MS_MIN = 250;
 export const MACHINE_BACKOFF_MS_MAX = 30_000;
 
+// client/determinism-checker.ts
+/** A command is run twice after this time on the machine's steady clock, so every call of a rare one is. Replicated. */
+export const MACHINE_RERUN_INTERVAL_MS = 10_000;
+
 // client/machine-log.ts
 /** A process that sends commands compares its clock with the cluster's this often. */
 export const MACHINE_TIME_REFRESH_MS = 10_000;
@@ -23,3 +29,7 @@ export const MACHINE_TIME_REFRESH_MS = 10_000;
 // client/machine-waits.ts
 /** The precision of timeouts. One timer serves all calls of a handle. */
 export const MACHINE_SWEEP_INTERVAL_MS = 50;
+
+// node/log-lookups.ts
+/** Minimum interval between two scans for long polls whose time is up. */
+export const MACHINE_POLL_SCAN_INTERVAL_MS = 250;

@@ -4,7 +4,7 @@ import { REQUIRES_ADMIN, REQUIRES_USER, type RequiredPermission } from "../auth/
 import { hasOp, type TxnCommand, type TxnCommandOp } from "./txn-command.ts";
 import { siblingsOf } from "./command-header.ts";
 import type { CommandSet, RecordCommand } from "../declarations/command-set.ts";
-import { TXN_COMMAND_SET } from "../../../features/commands.ts";
+import { txnCommandSetOf } from "../../../features/commands.ts";
 
 /** Returns the permissions that a write requires. `isRead` means that it reveals the previous data. */
 export function writePermissions(
@@ -43,7 +43,7 @@ function addOpPermissions(op: TxnCommandOp, required: RequiredPermission[]): unk
     case "range":
       return required.push({ kind: "read", where: op.request.interval });
     case "record":
-      return required.push(...recordPermissions(TXN_COMMAND_SET, op.key, op.command));
+      return required.push(...recordPermissions(txnCommandSetOf(op.command), op.key, op.command));
     case "txn":
       // Even an empty nested transaction goes through the log, so it requires authentication.
       required.push(...REQUIRES_USER);

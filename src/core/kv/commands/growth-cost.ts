@@ -20,7 +20,7 @@ import {
 } from "./txn-codec.ts";
 import { commandLengthAt, COMMAND_HEADER_BYTES, FLAG_IGNORE_VALUE, FLAG_COMMAND_LEASE, FLAG_TTL } from "./command-header.ts";
 import { declarationOf, commandSetOf, isEvictableOp } from "./command-table.ts";
-import { TXN_COMMAND_SET } from "../../../features/commands.ts";
+import { TXN_COMMAND_SETS } from "../../../features/commands.ts";
 
 /** The growth in logical bytes and in keys. */
 export interface GrowthCost {
@@ -108,7 +108,7 @@ function addOps(context: ScanContext, from: number, end: number, count: number, 
       cost.keys++;
       cost.bytes += GROWTH_OVERHEAD_BYTES + keptValueBytes(context, at, OP_HEADER_BYTES + 8, at + length);
     } else if (kind === KIND_RECORD) {
-      cost.bytes += TXN_COMMAND_SET.declaration.overheadBytes;
+      cost.bytes += TXN_COMMAND_SETS[view.getUint8(at + 5)]?.declaration.overheadBytes ?? 0;
     } else if (kind === KIND_TXN) addTxn(context, at + OP_HEADER_BYTES, at + length, depth + 1, cost);
     at += length;
   }

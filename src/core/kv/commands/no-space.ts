@@ -20,7 +20,7 @@ import { asciiJson, parseAsciiJson } from "../../ascii-json.ts";
 import { readLimitSubject } from "../auth/usage-limits.ts";
 import { COMMAND_HEADER_BYTES, commandLengthAt, NO_SPACE_BYTES, OP_NO_SPACE } from "./command-header.ts";
 import { commandSetOf, declarationOf, isEvictableOp } from "./command-table.ts";
-import { TXN_COMMAND_SET } from "../../../features/commands.ts";
+import { txnCommandSetOf } from "../../../features/commands.ts";
 
 /** The exhausted resource: the quota on logical bytes, the key count, or disk space. */
 export type Shortage = "quota" | "keys" | "disk";
@@ -155,10 +155,11 @@ function canGrow(view: DataView, at: number, scope: GrowthScope): boolean {
 }
 
 function isGrowingOp(op: TxnCommandOp): boolean {
-  if (op.kind === "record") return TXN_COMMAND_SET.declarationOf(op.command.kind).growth !== "none";
+  if (op.kind === "record") return txnCommandSetOf(op.command).declarationOf(op.command.kind).growth !== "none";
   return isKeyGrowingOp(op);
 }
 
 function isKeyGrowingOp(op: TxnCommandOp): boolean {
+  if (op.kind === "record") return txnCommandSetOf(op.command).declaration.usesSpaceOfKeys === true && isGrowingOp(op);
   return op.kind === "put" || op.kind === "increment";
 }

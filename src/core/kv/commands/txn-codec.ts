@@ -16,7 +16,7 @@
  *            | f64 minMod | f64 maxMod | f64 minCreate | f64 maxCreate | start | end
  *   txn      txn
  *   increment  like put, with the amount as an f64 value
- *   record   u32 keyBytes | prefix | command (declarations/command-set.ts)
+ *   record   u32 keyBytes | prefix | command (declarations/command-set.ts). `flags` is the position of its command set.
  *
  * This file checks only that the bytes are well formed. checkTxn() decides whether the transaction
  * may be applied.
@@ -47,7 +47,7 @@ import {
   FLAG_PREV_KV,
   FLAG_TTL,
 } from "./command-header.ts";
-import { TXN_COMMAND_SET } from "../../../features/commands.ts";
+import { TXN_COMMAND_SETS, txnCommandSetOf, type TxnRecordCommand } from "../../../features/commands.ts";
 
 /** A value's position in its list is its encoding, so these lists are append-only. */
 const TARGETS: readonly CompareTarget[] = ["version", "createRevision", "modRevision", "value", "lease"];
@@ -158,11 +158,13 @@ function writeOp(writer: ByteWriter, op: TxnCommandOp): void {
     case "range":
       writeRange(writer, op.request);
       break;
-    case "record":
-      writer.u32(KIND_RECORD);
+    case "record": {
+      const commandSet = txnCommandSetOf(op.command);
+      writer.u32(KIND_RECORD | (TXN_COMMAND_SETS.indexOf(commandSet) << 8));
       writer.bytes(op.key);
-      writer.raw(TXN_COMMAND_SET.pack(op.command));
+      writer.raw(commandSet.pack(op.command));
       break;
+    }
     case "txn":
       writer.u32(KIND_TXN);
       writeTxn(writer, op.txn);
@@ -345,7 +347,7 @@ export class TxnReader {
       case KIND_RANGE:
         return this.#range(at, bodyAt, end, flags);
       case KIND_RECORD:
-        return flags === 0 ? this.#record(bodyAt, end) : undefined;
+        return this.#record(bodyAt, end, flags);
       case KIND_TXN: {
         if (flags !== 0) return undefined;
         this.#at = bodyAt;
@@ -399,12 +401,12 @@ export class TxnReader {
     return where === undefined ? undefined : { kind: "delete", where, prevKv: (flags & FLAG_PREV_KV) !== 0 };
   }
 
-  #record(bodyAt: number, end: number): TxnCommandOp | undefined {
+  #record(bodyAt: number, end: number, flags: number): TxnCommandOp | undefined {
     const keyAt = bodyAt + 4;
     const commandAt = keyAt > end ? keyAt : keyAt + this.#view.getUint32(bodyAt, true);
     const command =
-      commandAt > end ? undefined : TXN_COMMAND_SET.readAt(this.#view, commandAt, end - commandAt, this.#featureLevel);
-    return command && { kind: "record", key: this.#bytes.subarray(keyAt, commandAt), command };
+      commandAt > end ? undefined : TXN_COMMAND_SETS[flags]?.readAt(this.#view, commandAt, end - commandAt, this.#featureLevel);
+    return command && { kind: "record", key: this.#bytes.subarray(keyAt, commandAt), command: command as TxnRecordCommand };
   }
 
   #range(at: number, bodyAt: number, end: number, flags: number): TxnCommandOp | undefined {

@@ -6,7 +6,7 @@
  */
 import type { RangeRequest } from "./range-request.ts";
 import type { KeyInterval } from "../../bytes.ts";
-import type { TXN_COMMAND_SET } from "../../../features/commands.ts";
+import type { TxnRecordCommand } from "../../../features/commands.ts";
 
 /** The field of a key that a comparison tests. */
 export type CompareTarget = "version" | "createRevision" | "modRevision" | "value" | "lease";
@@ -57,12 +57,12 @@ export interface TxnDelete {
   readonly prevKv: boolean;
 }
 
-/** A command of TXN_COMMAND_SET (features/commands.ts). If it is rejected, so is the whole transaction. */
+/** A command of TXN_COMMAND_SETS (features/commands.ts). If it is rejected, so is the whole transaction. */
 export interface TxnRecordOp {
   readonly kind: "record";
   /** The prefix of its records. */
   readonly key: Uint8Array;
-  readonly command: NonNullable<ReturnType<typeof TXN_COMMAND_SET.read>>;
+  readonly command: TxnRecordCommand;
 }
 
 export type TxnCommandOp =

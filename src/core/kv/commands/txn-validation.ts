@@ -17,7 +17,7 @@ import { canonicalLease } from "../table/lease-id.ts";
 import { isRecordPrefix } from "../unversioned/record-format.ts";
 import type { RangeRequest } from "./range-request.ts";
 import { isOneKey, type TxnCommand, type TxnCompare, type TxnCommandOp, type TxnIncrement, type TxnPut } from "./txn-command.ts";
-import { TXN_COMMAND_SET } from "../../../features/commands.ts";
+import { txnCommandSetOf } from "../../../features/commands.ts";
 
 /**
  * Returns the reason for rejecting a transaction, or undefined if it is valid. `maxOps` limits the
@@ -79,7 +79,11 @@ function checkBranches(txn: TxnCommand, maxOps: number, depth: number, counts: T
 export function countOps(ops: readonly TxnCommandOp[]): number {
   let count = ops.length;
   for (const op of ops)
-    if (op.kind === "record" && TXN_COMMAND_SET.declarationOf(op.command.kind).inTxn?.isExemptFromMaxOps?.(op.command)) count--;
+    if (
+      op.kind === "record" &&
+      txnCommandSetOf(op.command).declarationOf(op.command.kind).inTxn?.isExemptFromMaxOps?.(op.command)
+    )
+      count--;
   return count;
 }
 
@@ -124,7 +128,7 @@ function checkOp(op: TxnCommandOp, maxOps: number, depth: number, counts: TxnCou
     case "range":
       return isValidRange(op.request) ? checkWhere(op.request.interval) : "malformed";
     case "record":
-      return isRecordPrefix(op.key) && TXN_COMMAND_SET.declarationOf(op.command.kind).inTxn?.accepts(op.command)
+      return isRecordPrefix(op.key) && txnCommandSetOf(op.command).declarationOf(op.command.kind).inTxn?.accepts(op.command)
         ? undefined
         : "malformed";
     case "txn":

@@ -5,7 +5,7 @@
 import { NARROW_RESULT_BYTES, VALUE_INLINE_BYTES } from "../../limits.ts";
 import { KV_HEADER_BYTES } from "../table/packed-kv.ts";
 import { isOneKey, type TxnCommand, type TxnCommandOp } from "./txn-command.ts";
-import { TXN_COMMAND_SET } from "../../../features/commands.ts";
+import { txnCommandSetOf } from "../../../features/commands.ts";
 
 /**
  * When the size of a range's result is estimated, its keys are assumed to be at most this much
@@ -60,7 +60,7 @@ function estimateKvBytes(op: TxnCommandOp): number {
     case "increment":
       return 0;
     case "record": {
-      const idBytes = TXN_COMMAND_SET.declarationOf(op.command.kind).inTxn?.idBytes(op.command) ?? 0;
+      const idBytes = txnCommandSetOf(op.command).declarationOf(op.command.kind).inTxn?.idBytes(op.command) ?? 0;
       return idBytes && KV_BYTES + idBytes;
     }
     case "get":

@@ -114,6 +114,8 @@ export interface CommandSetDeclaration<
    * changes nothing, and its result is all zeros. All commands must have its permissions and the size of its result.
    */
   readonly placeholder?: Command;
+  /** Set if its records have no share of the space (space-budget.ts), and a store that is full for keys rejects them too. */
+  readonly usesSpaceOfKeys?: true;
   /** Set if nothing waits for its records to change, so that other members need not apply its commands promptly. */
   readonly isUnobserved?: true;
   readonly commands: CommandDeclarations<Command, Results>;
@@ -157,6 +159,10 @@ export class CommandSet<
         (generated as unknown as Record<string, CommandEntry["codec"]>)[kind] ?? codecOf(declaration.layout, { kind });
       this.#byKind.set(kind, (this.#byCode[declaration.code] = { declaration, codec }));
     }
+  }
+
+  has(kind: string): boolean {
+    return this.#byKind.has(kind);
   }
 
   declarationOf<Kind extends Command["kind"]>(kind: Kind): RecordDeclaration<RecordCommand, Results[Kind]> {

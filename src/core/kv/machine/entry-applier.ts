@@ -24,7 +24,6 @@ import { TxnExecutor } from "./txn.ts";
 import * as header from "../commands/command-header.ts";
 import { commandSetOf, type KernelOpcode } from "../commands/command-table.ts";
 import type { CommandSet } from "../declarations/command-set.ts";
-import { txnMachineOf } from "../../../features/state.ts";
 import { LEASE_ID_BYTES } from "../table/lease-id.ts";
 
 /**
@@ -373,7 +372,7 @@ export class EntryApplier {
       revision: context.revision,
       readableFrom: context.readableFrom,
       writer: context.writer,
-      records: txnMachineOf(context.features.machines),
+      records: context.features.txn,
       maxKeptBytes: KEPT_BYTES_MAX - context.keptBytes,
       results: context.wantsResult ? results.beginTxn() : undefined,
       resultsEnd: results.maxBytes,

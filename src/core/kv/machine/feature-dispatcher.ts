@@ -1,15 +1,17 @@
 /** Hands the features their commands, and the work on their records that time makes due. */
 import { assert } from "../../assert.ts";
 import type { CommandReader } from "../commands/command.ts";
-import type { CommandSet } from "../declarations/command-set.ts";
-import type { RecordContext, FeatureMachine } from "../state/feature-machine.ts";
+import type { CommandSet, RecordCommand } from "../declarations/command-set.ts";
+import type { RecordContext, FeatureMachine, TxnMachine } from "../state/feature-machine.ts";
 import { isRecordPrefix, WALL_TIMERS, WINDOW_TIMERS } from "../unversioned/record-format.ts";
 import { TXN_COPY_BYTES_PER_RECORD_LOG2 } from "../../limits.ts";
-import { COMMAND_SETS } from "../../../features/commands.ts";
+import { COMMAND_SETS, TXN_COMMAND_SETS, txnCommandSetOf } from "../../../features/commands.ts";
 import { createFeatureMachines, type FeatureMachines } from "../../../features/state.ts";
 
 export class FeatureDispatcher {
   readonly machines: FeatureMachines;
+  /** Hands each command of a transaction to its feature. */
+  readonly txn: Required<TxnMachine>;
   readonly #context: RecordContext;
   readonly #all: readonly FeatureMachine[];
   readonly #durable: readonly FeatureMachine[];
@@ -32,6 +34,16 @@ export class FeatureDispatcher {
         this.#byRecordType.set(type, machine);
       }
     }
+    const machineOf = ({ opcode }: CommandSet): TxnMachine => this.#byOpcode.get(opcode) as FeatureMachine & TxnMachine;
+    const ownerOf = (command: RecordCommand): TxnMachine => machineOf(txnCommandSetOf(command));
+    const txnMachines = TXN_COMMAND_SETS.map(machineOf);
+    this.txn = {
+      beginTxn: () => txnMachines.forEach((machine) => machine.beginTxn?.()),
+      checkInTxn: (prefix, command) => ownerOf(command).checkInTxn(prefix, command),
+      growthInTxn: (prefix, command) => ownerOf(command).growthInTxn(prefix, command),
+      runInTxn: (prefix, command) => ownerOf(command).runInTxn(prefix, command),
+      endTxn: () => txnMachines.forEach((machine) => machine.endTxn?.()),
+    };
   }
 
   /** The cumulative cost of all unversioned writes, in records. Only differences are meaningful. */

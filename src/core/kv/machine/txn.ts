@@ -46,8 +46,8 @@ export interface TxnContext {
   readonly readableFrom: number;
   /** Performs the writes. Undefined for a read-only transaction. */
   readonly writer: KeyWriter | undefined;
-  /** Applies the commands of a feature. Undefined for a read-only transaction. */
-  readonly records?: TxnMachine | undefined;
+  /** Applies the commands of features. Undefined for a read-only transaction. */
+  readonly records?: Required<TxnMachine> | undefined;
   /** Limit on the total size of the values that the puts keep. */
   readonly maxKeptBytes: number;
   /**
@@ -307,7 +307,7 @@ export class TxnExecutor implements PreviousSink {
       writeUnpackedKv(this.#results, { ...kv, lease: undefined });
       this.#resultItems++;
     }
-    this.#closeResult(outcome === true ? OP_RESULT_SUCCEEDED : 0, 0);
+    this.#closeResult(outcome === true ? OP_RESULT_SUCCEEDED : 0, typeof outcome === "number" ? outcome : 0);
   }
 
   #checkRange(request: RangeRequest): void {

@@ -18,6 +18,8 @@ export const ENTRY_WRITTEN_BYTES_MAX: number = 16 << 20;
 /** The state at the current entry and command. */
 export interface RecordContext {
   readonly data: MvccStore;
+  /** The revision of the last completed command. */
+  readonly revision: number;
   /** The entry's index in the log. */
   readonly index: number;
   /** The entry's level (feature-levels.ts). */
@@ -63,17 +65,17 @@ export interface FeatureMachine<Command extends RecordCommand = RecordCommand> {
   prefixOfLease?(lease: string): Uint8Array | undefined;
 }
 
-/** The machine of the feature whose commands a transaction may contain. All of them are checked before any runs. */
+/** The machine of a feature whose commands a transaction may contain. All of them are checked before any runs. */
 export interface TxnMachine<Command extends RecordCommand = RecordCommand> {
   /** Precedes the first check of each transaction. */
-  beginTxn(): void;
+  beginTxn?(): void;
   checkInTxn(prefix: Uint8Array, command: Command): CommandRejection | undefined;
   /** Returns what the command counts toward user and prefix limits, and a key that they apply to. */
   growthInTxn(prefix: Uint8Array, command: Command): (StorageUsage & { readonly key: Uint8Array }) | undefined;
-  /** Returns whether the command had an effect, or the ID of the existing record that has absorbed it. */
-  runInTxn(prefix: Uint8Array, command: Command): boolean | Uint8Array;
+  /** Returns whether the command had an effect, the ID of the existing record that has absorbed it, or a positive number. */
+  runInTxn(prefix: Uint8Array, command: Command): boolean | Uint8Array | number;
   /** Follows the last operation of a transaction that has run. */
-  endTxn(): void;
+  endTxn?(): void;
 }
 
 /** Validates a feature's records while a snapshot is restored. */

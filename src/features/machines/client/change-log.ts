@@ -1,5 +1,6 @@
 /** Applies the commands' changes to a tracked state, and keeps those since the stored snapshot, from which a delta is encoded. */
 import { GraphEncoder } from "./graph-encoder.ts";
+import { parseValue, stringifyValue } from "./machine-values.ts";
 import { Change } from "./state-changes.ts";
 import { Tracked } from "./tracked-objects.ts";
 
@@ -41,6 +42,11 @@ export class ChangeLog {
   onFilled(target: object, before: object): void {
     this.#encoder?.preserveLeaf(target, before);
     this.#record(target, Change.FILL, 0, target);
+  }
+
+  /** Call it before a command gets an object whose changes no journal sees. */
+  onExposed(target: object): void {
+    this.#encoder?.preserveLeaf(target, parseValue(stringifyValue(target)) as object);
   }
 
   /** `addedBytes` estimates the values that the command has stored. */

@@ -11,6 +11,7 @@
  */
 import type { Revision } from "../../../client/kv.ts";
 import { isOutage } from "../../../client/scope/feature-errors.ts";
+import { isCount } from "../../../core/count.ts";
 import { asEngineError, EngineError } from "../../../errors.ts";
 import { Wakeup } from "../../../host/async/wakeup.ts";
 import { nextBackoff } from "../../../host/time/backoff.ts";
@@ -18,6 +19,7 @@ import { MACHINE_BACKOFF_MS_MAX, MACHINE_BACKOFF_MS_MIN, MACHINE_CHECK_INTERVAL_
 import { countVotes, votersOf, type Tally } from "./electorate.ts";
 import { encodingError, migrationError, type CheckRequest, type LogFollower } from "./log-follower.ts";
 import { FORMAT_COMMAND, MACHINE_FORMAT, MACHINE_FORMAT_LEVEL, type MachineLogEntry } from "../format.ts";
+import type { EntryPosition } from "./machine-log.ts";
 import type { MachineReplica } from "./machine-replica.ts";
 import type { MachineRuntime } from "./machine-runtime.ts";
 import { writeMachineSnapshot, type SnapshotContents } from "./machine-snapshots.ts";
@@ -191,7 +193,7 @@ export class Checkpointer {
     const isHeld = lock !== undefined && lock.session !== session && this.#registry.processes.has(lock.session);
     const freeAt = isHeld ? lock.seenAt + patienceMs : 0;
     const { split, last, needsConfirmation } = this.#follower;
-    if (others.some(({ status, updatedAt }) => status === "joining" && updatedAt > last.verified)) return freeAt;
+    if (others.some(({ status, updatedAt }) => status === "joining" && updatedAt > last.checkStored)) return freeAt;
     // Only another electorate can end a split.
     if (split !== undefined) return String(votersOf(this.#registry)) === String(split.voters) ? Number.POSITIVE_INFINITY : freeAt;
     if (this.#isSnapshotDue(replica) || (needsConfirmation && last.commands > last.verified)) return freeAt;
@@ -215,7 +217,9 @@ export class Checkpointer {
     const { revision } = this.#registry.manifest!;
     const { commands, milestone } = this.#follower.last;
     if (milestone > revision || (this.#isClosing && commands > revision) || this.#isTailLong(replica)) return true;
-    return this.#registry.others.some(({ needsRevision = 0 }) => needsRevision > revision) || this.#isOutweighed;
+    // A forged revision in the future would cause one snapshot after another.
+    const isNeeded = (needed: Revision): boolean => needed > revision && needed <= replica.position.revision + 1;
+    return this.#registry.others.some(({ needsRevision = 0 }) => isNeeded(needsRevision)) || this.#isOutweighed;
   }
 
   /** A base is due once the deltas outweigh it. close() leaves that to a process that lives longer, but not forever. */
@@ -282,7 +286,9 @@ export class Checkpointer {
     const request: CheckRequest = { key, isSnapshot: check.isSnapshot, deltaFrom: needsBase ? undefined : manifest.revision };
     this.#follower.request = request;
     if (lock !== undefined && lock.session !== session) this.#currentBaseline.takeovers++;
-    const revision = await log.append(key, check, {
+    const { format } = replica.position;
+    const appended = await log.append(key, check, {
+      format,
       compare: [
         { key: keys.lock, modRevision: lock?.modRevision ?? 0 },
         { key: keys.manifest, modRevision: manifest.modRevision },
@@ -292,14 +298,15 @@ export class Checkpointer {
       timeoutMs: this.#isClosing ? FINAL_LOCK_TIMEOUT_MS : undefined,
     });
     // Another process was faster, which the registry is about to see.
-    if (revision === undefined) return await this.#wakeup.wait(CHECK_DELAY_MS);
+    if (appended === undefined) return await this.#wakeup.wait(CHECK_DELAY_MS);
+    const { revision, storeRevision: lockRevision } = appended;
     let isReleased = false;
     try {
       await waits.until(() => (this.#follower.lastCheck?.revision ?? 0) >= revision || this.#follower.replica !== replica);
       const { lastCheck: own, checkError } = this.#follower;
       if (this.#follower.serving !== replica || own?.revision !== revision) return;
       if (own.digest === undefined) throw checkError!;
-      const tally = await this.#collectVotes(revision, own.digest);
+      const tally = await this.#collectVotes(appended, own.digest);
       if (tally === undefined) return;
       // 1.0.0-rc.5 would take a verdict without a digest for one against it.
       if (tally.digest === undefined && replica.position.format === 1)
@@ -307,12 +314,13 @@ export class Checkpointer {
       const snapshot = tally.digest === own.digest ? request.snapshot : undefined;
       const verdict = tally.digest === undefined ? { voters: tally.voters } : { digest: tally.digest };
       const also = snapshot === undefined ? [{ delete: keys.lock }] : [];
-      const options = { compare: [{ key: keys.lock, modRevision: revision }], also, signal };
+      const options = { format, compare: [{ key: keys.lock, modRevision: lockRevision }], also, signal };
       const verdictAt = await log.append(log.nextKey(revision), { kind: "verdict", revision, ...verdict }, options);
       if (verdictAt === undefined) return;
-      isReleased = snapshot === undefined || (await this.#store(replica, snapshot, manifest, own.encodeMs));
+      isReleased =
+        snapshot === undefined || (await this.#store(replica, snapshot, manifest, { encodeMs: own.encodeMs, lockRevision }));
       // The next decision must not rest on what this process knew before the round.
-      await this.#reach(replica, verdictAt);
+      await this.#reach(replica, verdictAt.revision);
     } finally {
       // If this fails, the lock is taken over later.
       const release = { compare: [{ key: keys.lock, value: session }], success: [{ delete: keys.lock }] };
@@ -320,7 +328,7 @@ export class Checkpointer {
         () => true,
         () => false,
       );
-      if (isReleased && !stopped.isCancelled()) await waits.until(() => this.#hasSeenRelease(revision));
+      if (isReleased && !stopped.isCancelled()) await waits.until(() => this.#hasSeenRelease(lockRevision));
     }
   }
 
@@ -341,23 +349,25 @@ export class Checkpointer {
     replica: MachineReplica,
     snapshot: SnapshotContents,
     current: ProcessRegistry["manifest"],
-    encodeMs: number,
+    { encodeMs, lockRevision }: { readonly encodeMs: number; readonly lockRevision: Revision },
   ): Promise<boolean> {
     const { log, host, stopped, counts } = this.#runtime;
     const { signal } = stopped;
-    const { revision } = snapshot.position;
+    const { revision, format } = snapshot.position;
     // close() abandons a base if a delta will do.
     const mayStop = !this.#isClosing && !snapshot.isDelta;
     const shouldStop = (): boolean =>
       mayStop && this.#isClosing && !this.#isOutweighed && replica.hasChangesSince(current!.revision);
-    const write = { current, encodeMs, maxRequestBytes: host.maxRequestBytes, lockRevision: revision, shouldStop, signal };
+    const write = { current, encodeMs, maxRequestBytes: host.maxRequestBytes, lockRevision, shouldStop, signal };
     this.#isStoring = true;
     const isStored = await writeMachineSnapshot(log, snapshot, write).catch((error: unknown) => {
       throw EngineError.is(error) ? error : encodingError(error);
     });
     if (!isStored) return false;
     counts.snapshots++;
-    await log.truncate(revision, { signal });
+    const followers = this.#registry.others.filter(({ status }) => status !== "stuck");
+    const appliedRevision = Math.min(revision, ...followers.map(({ vote }) => (isCount(vote?.revision) ? vote.revision : 0)));
+    await (format === 1 ? log.truncate(revision, { signal }) : log.trim(revision, appliedRevision, { signal }));
     return true;
   }
 
@@ -387,9 +397,10 @@ export class Checkpointer {
   }
 
   /** Resolves with undefined if the votes take too long, or if another process takes the lock. */
-  async #collectVotes(revision: Revision, digest: string): Promise<Tally | undefined> {
+  async #collectVotes(check: EntryPosition, digest: string): Promise<Tally | undefined> {
     const { waits, log } = this.#runtime;
-    const count = (): Tally | undefined => countVotes(this.#registry, { session: log.session, revision, digest });
+    const { storeRevision: revision } = check;
+    const count = (): Tally | undefined => countVotes(this.#registry, { ...check, session: log.session, digest });
     const hasLostLock = (): boolean => this.#registry.revision >= revision && this.#registry.lock?.modRevision !== revision;
     await waits.until(() => count() !== undefined || hasLostLock(), VOTE_TIMEOUT_MS).catch(() => {});
     return count();
@@ -403,7 +414,8 @@ export class Checkpointer {
     const range = { prefix: log.keys.processes };
     const isAlone = { range, createRevision: { lessThan: this.#registry.revision + 1 } };
     // Without the current rules, this process could not apply a command that slips in.
-    const compare = replica.rules === undefined ? [isAlone, { key: log.keys.head, modRevision: position.revision }] : [isAlone];
+    const lastRevision = replica.rules === undefined ? position.revision : undefined;
+    const options = { format: position.format, compare: [isAlone], lastRevision, signal: stopped.signal };
     try {
       try {
         if (next !== undefined) await this.#runtime.runSliced(replica.rehearseMigration(next));
@@ -414,9 +426,9 @@ export class Checkpointer {
         next === undefined
           ? { kind: "commands", version: position.version, atMs: 0, commands: [[FORMAT_COMMAND]], format: MACHINE_FORMAT }
           : { kind: "upgrade", version: next.version };
-      const revision = await log.append(log.nextKey(position.revision), entry, { compare, signal: stopped.signal });
-      if (revision === undefined) return await this.#wakeup.wait(CHECK_DELAY_MS);
-      await this.#reach(replica, revision);
+      const appended = await log.append(log.nextKey(position.revision), entry, options);
+      if (appended === undefined) return await this.#wakeup.wait(CHECK_DELAY_MS);
+      await this.#reach(replica, appended.revision);
       const hasFailed = next !== undefined && position.version < next.version;
       this.upgradeError = hasFailed ? migrationError(next.version, "see the earlier error") : undefined;
     } catch (error) {

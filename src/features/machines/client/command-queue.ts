@@ -25,7 +25,8 @@ import type { ExecuteOptions } from "../api.ts";
 import { MACHINE_WAITERS_MAX } from "../limits.ts";
 import { nondeterminismError } from "./determinism-checker.ts";
 import type { MachineOutcome } from "./idempotency-table.ts";
-import { encodeLogEntry, machineNotFoundError, type DecodedEntry, type LoggedCommand, type MachineFormat } from "../format.ts";
+import { encodeLogEntry, type DecodedEntry, type LoggedCommand, type MachineFormat } from "../format.ts";
+import type { AppendOptions } from "./machine-log.ts";
 import type { MachineReplica } from "./machine-replica.ts";
 import type { MachineRules } from "./machine-rules.ts";
 import type { MachineRuntime } from "./machine-runtime.ts";
@@ -91,7 +92,7 @@ interface Batch {
   /** Until it is applied, which may change the inputs. */
   decoded: DecodedEntry | undefined;
   /** Set once the entry is committed. */
-  revision?: Revision;
+  revision?: Revision | undefined;
   /** Set while its outcomes wait for a verdict. */
   held?: { readonly outcomes: readonly MachineOutcome[]; readonly revision: Revision } | undefined;
 }
@@ -266,21 +267,27 @@ export class CommandQueue {
     const bytes = encodeLogEntry(entry);
     const batch: Batch = { key: log.nextKey(revision), calls, decoded: { entry, bytes: bytes.length } };
     this.#batch = batch;
-    const sent = (this.lastSent = { revision: Number.POSITIVE_INFINITY });
-    log.append(batch.key, bytes, { timeoutMs }).then(
-      (committedAt) => {
-        sent.revision = committedAt ?? 0;
-        waits.notify();
-        if (committedAt === undefined) return this.#failBatch(batch, machineNotFoundError(log.keys.name));
-        batch.revision = committedAt;
-        this.checkForLostResults();
-      },
-      (error: unknown) => {
-        sent.revision = 0;
-        this.#failBatch(batch, asEngineError(error));
-      },
-    );
+    void this.#send(batch, bytes, { format, timeoutMs });
   };
+
+  /** Never rejects. */
+  async #send(batch: Batch, bytes: Uint8Array, options: AppendOptions): Promise<void> {
+    const { log, waits } = this.#runtime;
+    const sent = (this.lastSent = { revision: Number.POSITIVE_INFINITY });
+    try {
+      batch.revision = (await log.append(batch.key, bytes, options))?.revision;
+      sent.revision = batch.revision ?? 0;
+      waits.notify();
+      if (batch.revision !== undefined) return this.checkForLostResults();
+      // Unless the machine has been deleted, a new format has overtaken the batch.
+      for (const call of batch.calls) call.isSent = false;
+      await log.confirmExistence({ timeoutMs: options.timeoutMs });
+      if (this.#batch === batch) this.onApplied(undefined);
+    } catch (error) {
+      sent.revision = 0;
+      this.#failBatch(batch, asEngineError(error));
+    }
+  }
 
   #takeBatch(rules: MachineRules): Call[] {
     const calls: Call[] = [];
@@ -330,7 +337,7 @@ export class CommandQueue {
     return this.#batch?.key === key;
   }
 
-  /** Without outcomes, a new version has overtaken the batch, and its calls are sent again. */
+  /** Without outcomes, a new version or format has overtaken the batch, and its calls are sent again. */
   onApplied(outcomes: readonly MachineOutcome[] | undefined): void {
     const { calls } = this.#batch!;
     this.#batch = undefined;

@@ -4,12 +4,14 @@
  * so the caller also looks for the usual calls in the command's source.
  */
 import { invalidArgument, type EngineError } from "../../../errors.ts";
+import type { CommandCalls } from "../format.ts";
+import { MACHINE_RERUN_INTERVAL_MS } from "../limits.ts";
 import { awaitClockTick } from "../../../host/time/clock.ts";
 
 /** A command is run twice at its first calls, and then at one call in each interval. Replicated. */
 const FIRST_CALLS = 16;
 const SAMPLE_INTERVAL = 16_384;
-/** A first call counts once more for each so many objects that it reaches, so a long loop runs twice only once. Replicated. */
+/** A checked call counts once more for each so many objects that it reaches, so a long loop seldom runs twice. Replicated. */
 const OBJECTS_PER_CALL = 256;
 const COMMENTS_AND_STRINGS = /\/\/.*|\/\*[\s\S]*?\*\/|"(?:\\.|[^"\\\n])*"|'(?:\\.|[^'\\\n])*'|`(?:\\[\s\S]|[^`\\])*`/g;
 const PLACEHOLDERS = /(?<=\$\{)[^}]*/g;
@@ -41,38 +43,52 @@ export function nondeterminismError(machine: string, subject: string, forbiddenC
   return invalidArgument("definition", `${subject} of machine ${machine} is not deterministic: ${evidence}. ${ADVICE}`);
 }
 
+const createCounts = (): { calls: number; dueAtMs: number } => ({ calls: 0, dueAtMs: 0 });
+
 /** Decides which calls are run twice. Snapshots keep its counts, so that all processes, and a replay, reject the same calls. */
 export class DeterminismChecker {
-  /** The successful calls of each command, since it was last found out. */
-  readonly calls: Map<string, number>;
+  /** For each command, its successful calls since it was last found out, and when its next check is due. */
+  readonly #commands = new Map<string, { calls: number; dueAtMs: number }>();
   readonly #checksEveryCall: boolean;
 
-  constructor(calls: Iterable<readonly [string, number]>, checksEveryCall: boolean) {
-    this.calls = new Map(calls);
+  constructor(counts: readonly CommandCalls[], checksEveryCall: boolean) {
+    for (const [name, calls, dueAtMs] of counts) this.#commands.set(name, { calls, dueAtMs });
     this.#checksEveryCall = checksEveryCall;
   }
 
-  isDue(name: string): boolean {
-    return this.#checksEveryCall || this.#isSampled(name);
+  get counts(): CommandCalls[] {
+    return [...this.#commands].map(([name, { calls, dueAtMs }]) => [name, calls, dueAtMs]);
+  }
+
+  isDue(name: string, clockMs: number): boolean {
+    return this.#checksEveryCall || this.#isSampled(name, clockMs);
   }
 
   /** Waiting takes up to a millisecond, which would make a test of many commands slow. */
-  waitBetweenRuns(name: string): void {
-    if (this.#isSampled(name)) awaitClockTick();
+  waitBetweenRuns(name: string, clockMs: number): void {
+    if (this.#isSampled(name, clockMs)) awaitClockTick();
   }
 
-  #isSampled(name: string): boolean {
-    const calls = this.calls.get(name) ?? 0;
-    return calls < FIRST_CALLS || calls % SAMPLE_INTERVAL === 0;
+  #isSampled(name: string, clockMs: number): boolean {
+    const command = this.#commands.get(name);
+    return (
+      command === undefined || command.calls < FIRST_CALLS || command.calls % SAMPLE_INTERVAL === 0 || command.dueAtMs <= clockMs
+    );
   }
 
-  onPassed(name: string, reachedObjects: number): void {
-    const calls = (this.calls.get(name) ?? 0) + 1;
-    const extra = Math.floor(reachedObjects / OBJECTS_PER_CALL);
-    this.calls.set(name, calls < FIRST_CALLS ? Math.min(FIRST_CALLS, calls + extra) : calls);
+  onPassed(name: string, reachedObjects: number, clockMs: number): void {
+    const command = this.#commands.getOrInsertComputed(name, createCounts);
+    const weight = 1 + Math.floor(reachedObjects / OBJECTS_PER_CALL);
+    if (command.dueAtMs <= clockMs) command.dueAtMs = clockMs + weight * MACHINE_RERUN_INTERVAL_MS;
+    command.calls = command.calls < FIRST_CALLS ? Math.min(FIRST_CALLS, command.calls + weight) : command.calls + 1;
+  }
+
+  /** Starts anew, for other code. */
+  clear(): void {
+    this.#commands.clear();
   }
 
   onFailed(name: string): void {
-    this.calls.delete(name);
+    this.#commands.delete(name);
   }
 }

@@ -18,6 +18,7 @@ import type { MachineFormat } from "../format.ts";
 import type { MachineRules } from "./machine-rules.ts";
 import { copyValue, isObjectValue } from "./machine-values.ts";
 import { StateJournal } from "./state-journal.ts";
+import { checkDisjoint } from "./storable-values.ts";
 
 /** Work that yields wherever it may be suspended. */
 export type Steps<T> = Generator<void, T, void>;
@@ -78,8 +79,8 @@ export class EncodableState {
   }
 
   /** Returns a tracked copy of what `create` returns. Its IDs depend only on its contents. Throws TypeError. */
-  static *track(create: () => object): Steps<EncodableState> {
-    const { lines, nextId } = yield* encodeOffHeap(create);
+  static *track(create: () => object, isPlainOnly = false): Steps<EncodableState> {
+    const { lines, nextId } = yield* encodeOffHeap(create, isPlainOnly);
     const decoder = new GraphDecoder(true);
     for (const line of lines) {
       decoder.apply(JSON.parse(line.toString()) as unknown[]);
@@ -105,13 +106,18 @@ export class EncodableState {
   /** Yields the encoding of the whole state, which is the same for equal states. No command may run until it has ended. */
   *encode(): Generator<Uint8Array, void> {
     if (this.codec !== undefined) return yield encodeWith(this.codec, this.root);
-    for (const line of new GraphEncoder().encodeValue(this.root)) yield Buffer.from(line);
+    const encoder = new GraphEncoder();
+    for (const line of encoder.encodeValue(this.root)) yield Buffer.from(line);
+    checkDisjoint(encoder.byteArrays);
   }
 }
 
 /** The value can be collected before its lines are decoded, so the heap never holds both. */
-function* encodeOffHeap(create: () => object): Steps<{ readonly lines: readonly Buffer[]; readonly nextId: number }> {
-  const encoder = new GraphEncoder();
+function* encodeOffHeap(
+  create: () => object,
+  isPlainOnly: boolean,
+): Steps<{ readonly lines: readonly Buffer[]; readonly nextId: number }> {
+  const encoder = new GraphEncoder({ isPlainOnly });
   const lines: Buffer[] = [];
   for (const line of encoder.encodeValue(create())) {
     lines.push(Buffer.from(line));

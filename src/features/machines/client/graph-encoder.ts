@@ -8,6 +8,7 @@
 import { describeObject } from "../../../client/validation.ts";
 import { bytesOf, isObjectValue, kindOfValue, stringifyValue, typeOfBytes } from "./machine-values.ts";
 import { Change } from "./state-changes.ts";
+import { unsupportedError } from "./storable-values.ts";
 import { FLAT_KEYS_MAX, keyHistoryOf, Tracked } from "./tracked-objects.ts";
 
 /** A line takes about a millisecond to encode or decode. */
@@ -30,13 +31,18 @@ export interface GraphEncoderOptions {
   readonly ids?: { readonly first: number; readonly end: number };
   /** Whether to encode an instance of a class as a plain object, instead of throwing. */
   readonly flattens?: boolean;
+  /** Whether to throw for a built-in object such as a URL, which only a state from 1.0.0-rc.5 may keep. */
+  readonly isPlainOnly?: boolean;
 }
 
 let lastVisit = 0;
 
 export class GraphEncoder {
+  /** The buffers and views that it has declared, unless they are tracked. */
+  readonly byteArrays: object[] = [];
   readonly #ids: GraphEncoderOptions["ids"];
   readonly #flattens: boolean;
+  readonly #isPlainOnly: boolean;
   /** The visit of a tracked object that has been declared, and of one whose contents have been read too. */
   readonly #declared: number = ++lastVisit;
   readonly #read: number = ++lastVisit;
@@ -49,9 +55,10 @@ export class GraphEncoder {
   #line: unknown[] = [];
   #characters = 0;
 
-  constructor({ ids, flattens = false }: GraphEncoderOptions = {}) {
+  constructor({ ids, flattens = false, isPlainOnly = false }: GraphEncoderOptions = {}) {
     this.#ids = ids;
     this.#flattens = flattens;
+    this.#isPlainOnly = isPlainOnly;
   }
 
   /** The ID after those that the encoder has given out. */
@@ -182,10 +189,12 @@ export class GraphEncoder {
 
   #declare(object: object, id: number): unknown[] {
     const kind = kindOfValue(object);
-    if (kind === "other") return [id, kind, stringifyValue(object)];
+    if (kind === "other" && this.#isPlainOnly) throw unsupportedError(describeObject(object));
+    if (kind === "other") return [id, kind, stringifyValue(this.#leafOf(object))];
     if (kind === "instance" && !this.#flattens) throw new TypeError(`it contains ${describeObject(object)}`);
     if (kind === "object" && this.#canInline(object)) return [id, object];
     this.#pending.push(object);
+    if (kind === "bytes" && this.#ids === undefined) this.byteArrays.push(object);
     if (kind === "bytes") return [id, kind, typeOfBytes(object), (object as ArrayBuffer).byteLength];
     return [id, kind === "instance" ? "object" : Object.getPrototypeOf(object) === null ? "dictionary" : kind];
   }

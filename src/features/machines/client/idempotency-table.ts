@@ -1,6 +1,7 @@
 /** The outcomes of the commands that had an idempotency key. It is replicated, so it changes only with the log. */
 import { toStoredError } from "../../../client/supervision/error-serializer.ts";
 import { invalidArgument } from "../../../errors.ts";
+import { bestEffort } from "../../../host/best-effort.ts";
 import { DAY_MS } from "../../../host/time/time-units.ts";
 import { decodeGraph } from "./graph-decoder.ts";
 import { GraphEncoder } from "./graph-encoder.ts";
@@ -11,6 +12,8 @@ import { isObjectValue, parseValue, stringifyValue } from "./machine-values.ts";
 const KEYS_MAX = 100_000;
 /** The total length of the keys and their results. Replicated. */
 const CHARACTERS_MAX = 16 << 20;
+/** Errors weigh the same whatever their size, so this bounds their memory. */
+const THROWN_CHARACTERS_MAX = 4 << 10;
 const LINE_CHARACTERS = 16 << 10;
 
 /** `wasApplied` marks the error of a command that has succeeded, but whose result cannot be copied. */
@@ -60,7 +63,8 @@ export class IdempotencyTable {
       const reason = `${JSON.stringify(key)} was already used with another command or input; use a new key for a new request`;
       return { isError: true, value: invalidArgument("idempotencyKey", reason) };
     }
-    const value = text.endsWith("\n") ? decodeGraph(text) : parseValue(text);
+    if (text.endsWith("\n")) return { isError, value: decodeGraph(text) };
+    const value = parseValue(text);
     return { isError, value: isError ? Object.assign(new Error("command failed"), value) : value };
   }
 
@@ -68,12 +72,11 @@ export class IdempotencyTable {
   add(key: string, fingerprint: string, position: ReplicaPosition, outcome: MachineOutcome): MachineOutcome {
     const { isError, value } = outcome;
     const { format, clockMs } = position;
-    const isGraph = format > 1 && !isError && isObjectValue(value);
+    const thrownText = format > 1 && isError && !Error.isError(value) ? encodeThrown(value) : undefined;
+    const isGraph = thrownText !== undefined || (format > 1 && !isError && isObjectValue(value));
     let text: string;
     try {
-      text = isGraph
-        ? [...new GraphEncoder({ flattens: true }).encodeValue(value)].join("")
-        : stringifyValue(isError ? toStoredError(value) : value);
+      text = thrownText ?? (isGraph ? encodeGraph(value) : stringifyValue(isError ? toStoredError(value) : value));
     } catch (cause) {
       const error = new Error("the command was applied, but its result is not plain data and was not kept", { cause });
       return this.add(key, fingerprint, position, { isError: true, value: error, wasApplied: true });
@@ -103,6 +106,16 @@ export class IdempotencyTable {
     if (this.#first > this.#byKey.size) [this.#rows, this.#first] = [this.#rows.slice(this.#first), 0];
     return row;
   }
+}
+
+function encodeGraph(value: unknown): string {
+  return [...new GraphEncoder({ flattens: true }).encodeValue(value)].join("");
+}
+
+/** Returns undefined for a value that must be kept as an error, because it is not plain data or is too large. */
+function encodeThrown(value: unknown): string | undefined {
+  const text = bestEffort(() => encodeGraph(value));
+  return text !== undefined && text.length <= THROWN_CHARACTERS_MAX ? text : undefined;
 }
 
 function* encodeLines(keep: number, rows: readonly Row[]): Generator<string, void> {

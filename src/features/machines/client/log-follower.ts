@@ -1,28 +1,34 @@
 /**
- * Keeps this process's replica up to date: it loads the snapshot, replays the tail, and then watches the log.
+ * Keeps this process's replica up to date: it loads the snapshot, replays the tail, and then follows the log.
  *
  * A replica is *stuck* if it cannot apply an entry as the others did, because it lacks the code or has diverged. It is then
  * discarded. If loading it again ends the same way, the process asks the others for a snapshot beyond that entry.
  */
-import type { KeyValue, Revision } from "../../../client/kv.ts";
+import type { Revision } from "../../../client/kv.ts";
+import { isOutage } from "../../../client/scope/feature-errors.ts";
 import { EngineError, incompatibleError, invalidArgument, messageOf } from "../../../errors.ts";
 import { nextBackoff } from "../../../host/time/backoff.ts";
-import { MACHINE_BACKOFF_MS_MAX, MACHINE_BACKOFF_MS_MIN, MACHINE_HUNG_MS, MACHINE_SLICE_MS } from "../limits.ts";
+import { MACHINE_BACKOFF_MS_MAX, MACHINE_BACKOFF_MS_MIN, MACHINE_HUNG_MS } from "../limits.ts";
+import { MACHINE_PROBATION_WAIT_MS, MACHINE_SLICE_MS } from "../limits.ts";
 import type { CommandFeed } from "./command-feed.ts";
 import { rivalsOf } from "./electorate.ts";
 import type { MachineOutcome } from "./idempotency-table.ts";
 import { checkFormat, corruptMachineError, decodeLogEntry } from "../format.ts";
 import type { DecodedEntry, MachineLogEntry, ReplayRecord } from "../format.ts";
+import { entryOfKey, type EntryPosition, type StoredEntry } from "./machine-log.ts";
 import { MachineReplica } from "./machine-replica.ts";
 import type { MachineRuntime } from "./machine-runtime.ts";
 import { readStoredMachine, type SnapshotContents } from "./machine-snapshots.ts";
 import type { Steps } from "./encodable-state.ts";
+import { CommandProbation } from "./command-probation.ts";
 import type { ProcessRegistry, RegisteredProcess } from "./process-registry.ts";
 import { decodeSnapshot } from "./snapshot-contents.ts";
 
 /** Reading the clock costs a tenth as much as a fast command. */
 const COMMANDS_PER_CLOCK_READ = 8;
-/** About what an entry's key and the write of the head take in the store. */
+/** How long a poll of the log waits for an entry. */
+const POLL_WAIT_MS = 30_000;
+/** About what an entry takes in the store beside its value. */
 const ENTRY_OVERHEAD_BYTES = 256;
 /** A retry is unlikely to come later than this. */
 const IDEMPOTENCY_WARNING_MS = 60_000;
@@ -30,7 +36,7 @@ const IDEMPOTENCY_WARNING_MS = 60_000;
 const DIVERGENCE_CAUSES =
   "Either a command is not deterministic, a query has changed the state, or the commands have changed without a new version. " +
   "In that case, deploy the earlier code as previous";
-const NO_ENTRIES = { commands: 0, verified: 0, confirmed: 0, milestone: 0 };
+const NO_ENTRIES = { commands: 0, verified: 0, checkStored: 0, confirmed: 0, milestone: 0 };
 
 type Entry<Kind> = MachineLogEntry & { readonly kind: Kind };
 /** Yields what it must wait for, or undefined to wait for the next iteration of the event loop. */
@@ -43,12 +49,13 @@ export interface FollowerListener {
   /** `outcomes` is undefined if the entry had no effect, because it was made for another version. */
   onOwnEntry(outcomes: readonly MachineOutcome[] | undefined, revision: Revision): void;
   onApplied(revision: Revision): void;
+  /** Called when results may no longer have to wait for a verdict, although no entry has been applied. */
+  onProbationEnd(): void;
   /** Called when `serving`, `problem` or `split` has changed. */
   onStatus(): void;
 }
 
-export interface AppliedCheck {
-  readonly revision: Revision;
+export interface AppliedCheck extends EntryPosition {
   /** Undefined if the state could not be encoded. */
   readonly digest: string | undefined;
   readonly hasRivals: boolean;
@@ -96,8 +103,11 @@ export class LogFollower {
   hasRivals = false;
   /** Whether some, but not all, of an entry has been applied. No query may see that. */
   isMidEntry = false;
-  /** The last entry with commands, check with a verdict, check with one that agrees, and entry that needs a snapshot. */
-  readonly last: Record<"commands" | "verified" | "confirmed" | "milestone", Revision> = { ...NO_ENTRIES };
+  /**
+   * The last entry with commands, check with a verdict, check with one that agrees, and entry that needs a snapshot.
+   * `checkStored` is the store's revision at the second of them.
+   */
+  readonly last: Record<keyof typeof NO_ENTRIES, Revision> = { ...NO_ENTRIES };
   lastCheck: AppliedCheck | undefined;
   /** Why this process has no digest for it. */
   checkError: EngineError | undefined;
@@ -112,13 +122,18 @@ export class LogFollower {
   readonly #registry: ProcessRegistry;
   readonly #feed: CommandFeed;
   readonly #listener: FollowerListener;
-  /** Whether the replica waits for its older rivals to settle what they have returned. See electorate.ts. */
+  readonly #probation: CommandProbation;
+  /** Whether the replica waits for the older processes to settle what they have returned. See electorate.ts. */
   #isJoining = false;
+  /** Whether it still does so for those that are not rivals. */
+  #isPatient = true;
   #hasServed = false;
   /** While the tail is replayed, the last revision that some process is known to have applied. */
   #appliedElsewhere = Number.POSITIVE_INFINITY;
+  /** Where the entries of format 2 continue. */
+  #lastRecord: Revision = 0;
   #sliceStartedAt = 0;
-  /** The time spent applying since this last yielded. One batch of a watch can have many entries. */
+  /** The time spent applying since this last yielded. One page of the log can have many entries. */
   #unyieldedMs = 0;
   #backoffMs = 0;
 
@@ -127,6 +142,8 @@ export class LogFollower {
     this.#registry = registry;
     this.#feed = feed;
     this.#listener = listener;
+    this.#probation = new CommandProbation(runtime.host.clock, () => listener.onProbationEnd());
+    runtime.stopped.onCancel(() => this.#probation.cancel());
   }
 
   start(): void {
@@ -135,12 +152,13 @@ export class LogFollower {
 
   /** Whether results must wait for a verdict, because another process may compute different ones. */
   get needsConfirmation(): boolean {
-    return this.hasRivals || this.lastCheck?.hasRivals === true;
+    return this.hasRivals || this.lastCheck?.hasRivals === true || this.#probation.isPending;
   }
 
   onRegistryChange(): void {
     const { replica } = this;
     const { manifest } = this.#registry;
+    this.#probation.onRegistryChange(this.#registry);
     if (replica === undefined) return;
     if (manifest !== undefined) replica.onStored(manifest);
     this.hasRivals = this.#rivalsOf(replica).length > 0;
@@ -161,6 +179,7 @@ export class LogFollower {
       const wasLive = this.replica !== undefined;
       this.replica = undefined;
       this.#isJoining = this.isMidEntry = false;
+      this.#probation.cancel();
       if (!(error instanceof StuckError)) {
         this.#setStatus(this.problem);
         throw error;
@@ -199,11 +218,8 @@ export class LogFollower {
   /** A replica that lacks the rules of its version can still be upgraded, as long as no command arrives first. */
   #serveIfPossible(replica: MachineReplica): void {
     const { rules, position } = replica;
-    const { registeredAt, isRegistered } = this.#registry;
     const rivals = this.#rivalsOf(replica);
-    const isSettled = this.lastCheck?.hasRivals === true && this.last.verified > registeredAt;
-    const mustWait =
-      isRegistered && this.serving !== replica && !isSettled && rivals.some((each) => each.registeredAt < registeredAt);
+    const mustWait = this.#registry.isRegistered && this.serving !== replica && this.#couldOutvoteOlder(replica, rivals);
     if (mustWait && this.#isJoining) return;
     this.hasRivals = rivals.length > 0;
     this.#isJoining = mustWait;
@@ -211,21 +227,68 @@ export class LogFollower {
     this.#setStatus(rules === undefined ? this.#missingVersionError(position.version) : undefined);
   }
 
+  /** Returns whether an older process may have returned a result that no verdict has settled, and that differs here. */
+  #couldOutvoteOlder({ position }: MachineReplica, rivals: readonly RegisteredProcess[]): boolean {
+    const { registeredAt, others } = this.#registry;
+    const { commands, verified, checkStored } = this.last;
+    const isOlder = (other: RegisteredProcess): boolean => other.registeredAt < registeredAt;
+    if (rivals.some(isOlder)) return this.lastCheck?.hasRivals !== true || checkStored <= registeredAt;
+    if (!this.#isPatient || this.#hasServed || position.format === 1) return false;
+    return (
+      commands > verified && checkStored <= registeredAt && others.some((other) => isOlder(other) && other.status === "serving")
+    );
+  }
+
+  /** The older processes may have been killed. Never rejects. */
+  async #limitPatience(replica: MachineReplica): Promise<void> {
+    const { waits, stopped } = this.#runtime;
+    await waits.until(() => !this.#isJoining, MACHINE_PROBATION_WAIT_MS).catch(() => {});
+    this.#isPatient = false;
+    if (this.#isJoining && replica === this.replica && !stopped.isCancelled()) this.#serveIfPossible(replica);
+  }
+
   async #follow(): Promise<void> {
-    const { log, stopped } = this.#runtime;
     const { replica, revision } = await this.#load();
     this.replica = replica;
     this.#feed.reset("reloaded", replica.position.revision);
     this.#serveIfPossible(replica);
+    void this.#limitPatience(replica);
+    if (replica.position.format === 1) await this.#followKeys(replica, revision);
+    await this.#followRecords(replica);
+  }
+
+  /** Resolves once the format has been raised. */
+  async #followKeys(replica: MachineReplica, revision: Revision): Promise<void> {
+    const { log, stopped } = this.#runtime;
     const options = { fromRevision: revision + 1, only: "puts", progressMs: 0, signal: stopped.signal } as const;
     for await (const batch of log.client.watch({ prefix: log.keys.log }, options)) {
       if (batch.kind !== "events") continue;
       for (const event of batch.events) {
-        const applying = event.kind === "put" ? this.#apply(replica, event.kv) : undefined;
+        const applying = event.kind === "put" ? this.#apply(replica, entryOfKey(event.kv)) : undefined;
         if (applying !== undefined) await applying;
+        if (replica.position.format > 1) return;
       }
     }
     stopped.throwIfCancelled();
+    throw new EngineError("CLOSED", "the client has been closed", {});
+  }
+
+  async #followRecords(replica: MachineReplica): Promise<never> {
+    const { log, host, stopped } = this.#runtime;
+    const options = { consistency: "eventual", waitMs: POLL_WAIT_MS, signal: stopped.signal } as const;
+    for (;;) {
+      let entries: readonly StoredEntry[] = [];
+      try {
+        ({ entries } = await log.readPage(this.#lastRecord, options));
+      } catch (error) {
+        if (!isOutage(error) || stopped.isCancelled()) throw error;
+        await stopped.sleep(host.clock, MACHINE_BACKOFF_MS_MIN);
+      }
+      for (const entry of entries) {
+        const applying = this.#apply(replica, entry);
+        if (applying !== undefined) await applying;
+      }
+    }
   }
 
   async #load(): Promise<{ readonly replica: MachineReplica; readonly revision: Revision }> {
@@ -245,17 +308,28 @@ export class LogFollower {
     counts.loads++;
     Object.assign(this.last, NO_ENTRIES);
     this.lastCheck = this.split = undefined;
-    this.#appliedElsewhere = tail.reduce((applied, { key }) => Math.max(applied, log.keys.appliedRevisionOf(key)), 0);
-    for (const kv of tail) await this.#apply(replica, kv);
-    this.#appliedElsewhere = Number.POSITIVE_INFINITY;
-    if (replica.position.entries !== entries)
+    this.#lastRecord = manifest.format === 1 ? log.createdAt : replica.position.revision;
+    await this.#replay(replica, tail);
+    if (replica.position.format !== manifest.format)
+      await this.#replay(replica, await log.readTail(log.createdAt, stopped.signal));
+    else if (manifest.format === 1 && replica.position.entries !== entries)
       throw corruptMachineError(log.keys, `${entries} log entries`, String(replica.position.entries));
     return { replica, revision };
   }
 
+  /** Stops at an entry that raises the format. A process of 1.0.0-rc.5 that has lost its lease may have written keys after it. */
+  async #replay(replica: MachineReplica, tail: readonly StoredEntry[]): Promise<void> {
+    const { keys } = this.#runtime.log;
+    const { format } = replica.position;
+    this.#appliedElsewhere = tail.reduce((applied, { key }) => Math.max(applied, keys.appliedRevisionOf(key)), 0);
+    for (const entry of tail) if (replica.position.format === format) await this.#apply(replica, entry);
+    this.#appliedElsewhere = Number.POSITIVE_INFINITY;
+  }
+
   /** Returns a promise only if it has to yield to the event loop. */
-  #apply(replica: MachineReplica, kv: KeyValue): Promise<void> | undefined {
-    const slices = this.#applyInSlices(replica, kv);
+  #apply(replica: MachineReplica, entry: StoredEntry): Promise<void> | undefined {
+    if (replica.position.format > 1) this.#lastRecord = entry.revision;
+    const slices = this.#applyInSlices(replica, entry);
     const step = this.#runSlice(slices);
     return step.done === true ? undefined : this.#runRemainingSlices(slices, step.value);
   }
@@ -291,10 +365,15 @@ export class LogFollower {
     }
   }
 
-  *#applyInSlices(replica: MachineReplica, { key, value, modRevision: revision }: KeyValue): Slices<void> {
+  *#applyInSlices(replica: MachineReplica, { key, value, revision, storeRevision }: StoredEntry): Slices<void> {
     if (this.#unyieldedMs >= MACHINE_SLICE_MS) yield;
     const decoded = this.#listener.takeDecoded(key) ?? decodeLogEntry(value);
-    if (decoded === undefined) return this.#runtime.warn(`ignored ${key}, which is not a log entry`);
+    if (decoded === undefined) {
+      // In format 2, queries wait for it like for any other.
+      if (replica.position.format > 1) replica.position.revision = revision;
+      this.#runtime.waits.notify();
+      return this.#runtime.warn(`ignored ${key}, which is not a log entry`);
+    }
     const { entry, bytes } = decoded;
     const { position } = replica;
     const isOwn = entry.kind === "commands" && this.#listener.awaitsEntry(key);
@@ -316,7 +395,7 @@ export class LogFollower {
       this.#serveIfPossible(replica);
     }
     this.#listener.onApplied(revision);
-    if (entry.kind === "check") yield* this.#applyCheck(replica, entry, key);
+    if (entry.kind === "check") yield* this.#applyCheck(replica, entry, key, storeRevision);
     this.#runtime.waits.notify();
   }
 
@@ -360,6 +439,7 @@ export class LogFollower {
       this.#runtime.warn("forgets idempotency keys within a minute, because it keeps at most 100,000 keys and 16 MiB of results");
     idempotencyKeys.evictedAgeMs = undefined;
     replica.endEntry();
+    if (isLive && position.format > 1) this.#probation.onCommands(commands, revision);
     this.commandMs = (this.applyMs - startMs) / Math.max(1, commands.length);
     return outcomes;
   }
@@ -385,7 +465,7 @@ export class LogFollower {
     return { isError: true, value: error };
   }
 
-  *#applyCheck(replica: MachineReplica, entry: Entry<"check">, key: string): Slices<void> {
+  *#applyCheck(replica: MachineReplica, entry: Entry<"check">, key: string, storeRevision: Revision): Slices<void> {
     const { clock } = this.#runtime.host;
     const { position } = replica;
     const request = this.request?.key === key ? this.request : undefined;
@@ -405,7 +485,7 @@ export class LogFollower {
     const at = clock.now();
     if (entry.of === "state") this.stateCheckedAt = at;
     const costs = { encodeMs: at - startedAt, applyMs: this.applyMs + at - startedAt, at };
-    this.lastCheck = { revision: position.revision, digest, hasRivals: entry.hasRivals === true, ...costs };
+    this.lastCheck = { revision: position.revision, storeRevision, digest, hasRivals: entry.hasRivals === true, ...costs };
     const isOwn = key.includes(this.#runtime.log.session);
     if (replica === this.serving && !isOwn && digest !== undefined) this.#registry.update({ vote: this.#vote });
   }
@@ -416,7 +496,11 @@ export class LogFollower {
     const differs = own !== undefined && digest !== undefined && digest !== own && digest !== "not encodable";
     if (differs) this.#onOutvoted(replica, revision, own, digest);
     this.last.verified = revision;
-    if (own !== undefined && digest !== undefined) this.last.confirmed = revision;
+    if (this.lastCheck?.revision === revision) this.last.checkStored = this.lastCheck.storeRevision;
+    if (own !== undefined && digest !== undefined) {
+      this.last.confirmed = revision;
+      this.#probation.onConfirmed(revision);
+    }
     const wasSplit = this.split !== undefined;
     this.split = digest === undefined ? { error: splitError(this.#runtime.code.name, revision), voters } : undefined;
     if (replica !== this.replica) return;

@@ -16,6 +16,7 @@ import {
   CALL_OPTIONS,
   checkCallback,
   checkChoice,
+  checkNumber,
   checkOptions,
   checkSignal,
   checkSubscribeOptions,
@@ -101,7 +102,7 @@ class MachineHandle {
       sender: () => (this.#checkpointer.holdsCommands ? undefined : this.#follower.serving),
       rules: () => this.#rules,
       commandMs: () => this.#follower.commandMs,
-      format: () => (this.#format = this.#follower.replica?.position.format ?? this.#format),
+      format: () => this.#currentFormat,
     });
     this.#follower = new LogFollower(runtime, this.#registry, this.#feed, {
       takeDecoded: (key) => this.#queue.takeDecoded(key),
@@ -112,8 +113,12 @@ class MachineHandle {
           : this.#queue.onApplied(outcomes),
       onApplied: (revision) => {
         this.#revision = Math.max(this.#revision, revision);
-        this.#queue.onConfirmed(this.#follower.last.confirmed);
+        this.#releaseResults();
         this.#checkpointer.onApplied();
+      },
+      onProbationEnd: () => {
+        this.#releaseResults();
+        runtime.waits.notify();
       },
       onStatus: () => this.#onStatus(),
     });
@@ -231,6 +236,16 @@ class MachineHandle {
     this.#checkpointer.notify();
   }
 
+  #releaseResults(): void {
+    this.#queue.onConfirmed(this.#settledRevision);
+  }
+
+  /** The last entry whose results may be returned. */
+  get #settledRevision(): Revision {
+    const { needsConfirmation, split, last } = this.#follower;
+    return needsConfirmation || split !== undefined ? last.confirmed : Number.POSITIVE_INFINITY;
+  }
+
   #resumeQueue(): void {
     this.#queue.checkForLostResults();
     this.#queue.flushSoon();
@@ -243,6 +258,10 @@ class MachineHandle {
     // Release the state, which the application may keep this handle for much longer than.
     [this.#follower.replica, this.#follower.serving] = [undefined, undefined];
     void this.close();
+  }
+
+  get #currentFormat(): MachineFormat {
+    return (this.#format = this.#follower.replica?.position.format ?? this.#format);
   }
 
   get #problem(): EngineError | undefined {
@@ -274,23 +293,27 @@ class MachineHandle {
     while (isLocal && follower.isMidEntry) await this.#waitToQuery(() => !follower.isMidEntry, WITHOUT_TIMEOUT, 0);
     if (isLocal && follower.serving !== undefined && !follower.needsConfirmation)
       return this.#guard.run(read, follower.serving.queryTarget);
-    const { log, host } = this.#runtime;
+    const { host } = this.#runtime;
     const startedAt = timeoutClock(host.clock, options.timeoutMs).now();
-    // The head is as recent as the consistency requires, and has the revision of the last entry.
-    const head = isLocal ? undefined : await log.client.get(log.keys.head, options);
-    if (!isLocal && head?.createRevision !== log.createdAt) await this.#confirmExistence(options);
-    const revision = head?.modRevision ?? 0;
+    let format = this.#currentFormat;
+    let revision = isLocal ? 0 : await this.#readLastRevision(format, options);
     const isCurrent = (): boolean => (follower.serving?.position.revision ?? -1) >= revision && !follower.isMidEntry;
     for (;;) {
       while (!isCurrent()) await this.#waitToQuery(isCurrent, options, startedAt);
       this.#throwUnlessUsable();
       const replica = follower.serving!;
+      // The head of format 1 knows nothing of the entries after a new format.
+      if (!isLocal && replica.position.format > format) {
+        format = replica.position.format;
+        revision = await this.#readLastRevision(format, options);
+        continue;
+      }
       const run = (): T => this.#guard.run(read, replica.queryTarget);
-      const { commands, confirmed } = follower.last;
-      if (!follower.needsConfirmation || commands <= confirmed) return run();
+      const { commands } = follower.last;
+      if (commands <= this.#settledRevision) return run();
       const result = Promise.try(run);
       result.catch(() => {}); // It is returned below, unless the replica is discarded.
-      const isDecided = (): boolean => follower.serving !== replica || follower.last.confirmed >= commands;
+      const isDecided = (): boolean => follower.serving !== replica || commands <= this.#settledRevision;
       while (!isDecided()) await this.#waitToQuery(isDecided, options, startedAt);
       if (follower.serving === replica) return await result;
     }
@@ -319,11 +342,18 @@ class MachineHandle {
     return minRevision === undefined && maxStalenessMs === undefined && signal === undefined && timeoutMs === undefined;
   }
 
-  /** A stale read may precede the machine's creation. */
-  async #confirmExistence({ signal, timeoutMs }: MachineQueryOptions): Promise<void> {
+  /** Returns the revision of the last entry, as recent as the options require. */
+  async #readLastRevision(format: MachineFormat, options: MachineQueryOptions): Promise<Revision> {
     const { log } = this.#runtime;
-    if (!(await log.client.txn({ compare: [log.exists] }, { signal, timeoutMs })).succeeded)
-      throw machineNotFoundError(this.name);
+    const { minRevision, signal, timeoutMs } = options;
+    checkNumber(minRevision, "minRevision", { min: 0 });
+    // A machine's revisions are not those of the store, which therefore cannot wait for one.
+    const head = await log.readHead(format, minRevision === undefined ? options : { ...options, minRevision: undefined });
+    if (head.createdAt === log.createdAt && head.lastRevision >= (minRevision ?? 0)) return head.lastRevision;
+    // A stale read may also precede the machine's creation.
+    const { createdAt, lastRevision } = await log.readLatestHead(format, { signal, timeoutMs });
+    if (createdAt !== log.createdAt) throw machineNotFoundError(this.name);
+    return lastRevision;
   }
 
   watchCommands(options: { readonly signal?: AbortSignal | undefined } = {}): AsyncIterable<unknown> {

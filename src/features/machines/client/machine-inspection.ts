@@ -4,11 +4,14 @@ import type { CallOptions } from "../../../client/kv.ts";
 import { INSPECT_CONCURRENT_READS } from "../../../client/limits.ts";
 import { cursorOf, mapInBatches, type ListRequest, type Lister } from "../../../client/listings/lister.ts";
 import { CALL_OPTIONS, checkOptions, checkSegment } from "../../../client/validation.ts";
+import { mapKeyToBytes } from "../../../core/bytes.ts";
 import { MACHINE_MANIFEST_SUFFIX, MACHINES_DIRECTORY, RESERVED_SEGMENT } from "../../../core/feature-keys.ts";
 import type { ListedChild, ListingResult } from "../../../core/listings.ts";
 import { EngineError } from "../../../errors.ts";
 import type { MachineInfo } from "../api.ts";
-import { MachineKeys, machineNotFoundError, parseManifest, parseProcessRecord } from "../format.ts";
+import { LOG_HEAD } from "../commands/log-queries.ts";
+import { MACHINE_FORMAT_LEVEL, MachineKeys, machineNotFoundError, parseManifest, parseProcessRecord } from "../format.ts";
+import { lookUpLog } from "./machine-log.ts";
 
 const MARKER = RESERVED_SEGMENT + MACHINES_DIRECTORY;
 /** More than a machine has under its prefix. */
@@ -51,13 +54,30 @@ async function describeMachine(
   const { items }: ListingResult<ListedChild> = await lister.list(span, query, read);
   const storedBytes = items.reduce((sum, { bytes = 0 }) => sum + bytes, 0);
   const { version, stateBytes, entries } = manifest;
-  const position = { revision: head.modRevision, tailEntries: head.version - 1 - entries };
-  return [{ name, namespace, version, ...position, stateBytes, storedBytes, processes }];
+  const info = { name, namespace, version, stateBytes, processes };
+  if (manifest.format === 1)
+    return [{ ...info, revision: head.modRevision, tailEntries: head.version - 1 - entries, storedBytes }];
+  const lookup = { kind: "machineHead", countAfter: manifest.revision } as const;
+  const log = await lookUpLog(
+    lister.scope.internalCalls,
+    mapKeyToBytes(lister.encode(keys.prefix, "name")),
+    lookup,
+    LOG_HEAD,
+    read,
+  );
+  return [{ ...info, revision: log.lastRevision, tailEntries: log.entries, storedBytes: storedBytes + log.bytes }];
 }
 
-export async function deleteMachine({ scope }: Lister, name: string, options: CallOptions = {}): Promise<void> {
+export async function deleteMachine(lister: Lister, name: string, options: CallOptions = {}): Promise<void> {
   checkSegment(name);
   checkOptions(options, CALL_OPTIONS, "options");
-  const { deleted } = await scope.client.delete({ prefix: new MachineKeys("", name).prefix }, options);
+  const { client, internalCalls, host } = lister.scope;
+  const { prefix } = new MachineKeys("", name);
+  const { deleted } = await client.delete({ prefix }, options);
+  // The log of a machine without keys expires at once.
+  if (host.featureLevel() >= MACHINE_FORMAT_LEVEL) {
+    const command = { kind: "trimLog", snapshotRevision: 0, appliedRevision: 0 } as const;
+    await internalCalls.runInTxn({}, mapKeyToBytes(lister.encode(prefix, "name")), command, options);
+  }
   if (deleted === 0) throw machineNotFoundError(name, `machine ${name} not found`);
 }

@@ -1,23 +1,72 @@
 /**
- * Appends entries to a machine's log, and truncates it. Each entry is a key of its own, so that compacting the store's
- * history loses none, and the order of the entries is that of their revisions.
+ * Appends entries to a machine's log, reads them, and truncates the log.
+ *
+ * In format 1, each entry is a key of its own, whose revision orders it. Format 2 has unversioned records instead, which leave no
+ * history (state/log-machine.ts). The entry that raises the format is the last key. It gives the head a value, which keeps
+ * the commands that are still in flight from becoming keys after it.
  */
-import type { CallOptions, Revision } from "../../../client/kv.ts";
+import { READ_OPTIONS } from "../../../client/calls/client-context.ts";
+import { malformedLookupError, type InternalCalls, type LookupOptions } from "../../../client/internal-calls.ts";
+import type { CallOptions, KeyValue, ReadOptions, Revision } from "../../../client/kv.ts";
 import type { Primitives } from "../../../client/primitives.ts";
-import type { FeatureHost } from "../../../client/scope/scope.ts";
+import type { FeatureHost, Scope } from "../../../client/scope/scope.ts";
 import type { Comparison, Op } from "../../../client/transaction.ts";
+import { ByteReader } from "../../../core/byte-reader.ts";
+import { mapKey, mapKeyToBytes } from "../../../core/bytes.ts";
+import type { Codec } from "../../../core/kv/declarations/layout.ts";
+import { EngineError } from "../../../errors.ts";
 import { randomSecret } from "../../../host/random.ts";
+import { LOG_HEAD, LOG_PAGE, type LogHead, type LogLookup } from "../commands/log-queries.ts";
 import { MACHINE_TIME_REFRESH_MS } from "../limits.ts";
-import { encodeLogEntry, packValue, sortableNumber, type MachineKeys, type MachineLogEntry } from "../format.ts";
+import { encodeLogEntry, machineNotFoundError, packValue, sortableNumber } from "../format.ts";
+import type { MachineFormat, MachineKeys, MachineLogEntry } from "../format.ts";
 
 /** The local clock is used as long as it is this close to the timestamps of the cluster. */
 const CLOCK_TOLERANCE_MS = 1_000;
 /** Timestamps that are equal although they lie this far apart have stopped. */
 const TIMESTAMP_PROBE_MS = 20;
 
+export interface EntryPosition {
+  readonly revision: Revision;
+  /** Orders the entry among the writes to keys. It is the revision of those in the same transaction, if there are any. */
+  readonly storeRevision: Revision;
+}
+
+export interface StoredEntry extends EntryPosition {
+  readonly key: string;
+  readonly value: Uint8Array;
+}
+
 export interface AppendOptions extends CallOptions {
+  /** The format that the writer's replica has. */
+  readonly format: MachineFormat;
+  /** Appends only if there is no entry after this revision. */
+  readonly lastRevision?: Revision | undefined;
   readonly compare?: readonly Comparison[];
   readonly also?: readonly Op[];
+}
+
+/** Both are 0 if there is no machine. */
+type Head = Pick<LogHead, "createdAt" | "lastRevision">;
+
+function headOfKey(kv: KeyValue | undefined): Head {
+  return { createdAt: kv?.createRevision ?? 0, lastRevision: kv?.modRevision ?? 0 };
+}
+
+export function entryOfKey({ key, value, modRevision }: KeyValue): StoredEntry {
+  return { key, value, revision: modRevision, storeRevision: modRevision };
+}
+
+export async function lookUpLog<T>(
+  calls: InternalCalls,
+  prefix: Uint8Array,
+  query: LogLookup,
+  codec: Codec<T>,
+  options: LookupOptions,
+): Promise<T> {
+  const reader = new ByteReader().open(await calls.lookUp(prefix, query, options));
+  const result = codec.read(reader);
+  return reader.close() ? result : malformedLookupError();
 }
 
 export class MachineLog {
@@ -28,6 +77,10 @@ export class MachineLog {
   /** The revision at which the machine was created, which tells it from a later one of the same name. */
   createdAt: Revision = 0;
   readonly #host: FeatureHost;
+  readonly #calls: InternalCalls;
+  readonly #prefix: Uint8Array;
+  /** The read that the queries without options share, until it is sent. */
+  #nextHead: Promise<LogHead> | undefined;
   #sequence = 0;
   /** The cluster's time minus the monotonic clock. A process with a wrong clock must not move the machine's time for good. */
   #timeOffsetMs: number;
@@ -35,8 +88,10 @@ export class MachineLog {
   /** The machine's steady clock minus the monotonic clock. */
   #steadyOffsetMs = Number.NEGATIVE_INFINITY;
 
-  constructor(client: Primitives, host: FeatureHost, keys: MachineKeys) {
-    this.client = client;
+  constructor({ rootClient, host, internalCalls }: Scope, keys: MachineKeys) {
+    this.client = rootClient;
+    this.#calls = internalCalls;
+    this.#prefix = new TextEncoder().encode(keys.prefix);
     this.keys = keys;
     this.session = randomSecret(host.random);
     this.#host = host;
@@ -53,18 +108,98 @@ export class MachineLog {
     return `${this.keys.log}${sortableNumber(appliedRevision)}-${this.session}-${this.#sequence++}`;
   }
 
-  /** Resolves with the entry's revision, or with undefined if a comparison fails or the machine has been deleted. */
-  async append(key: string, entry: MachineLogEntry | Uint8Array, options: AppendOptions): Promise<Revision | undefined> {
-    const { compare = [], also = [], signal, timeoutMs } = options;
-    const value = packValue("kind" in entry ? encodeLogEntry(entry) : entry);
-    const success = [{ put: key, value }, { put: this.keys.head, value: "" }, ...also];
-    const sentAt = this.elapsedNow();
-    const { succeeded, revision } = await this.client.txn({ compare: [this.exists, ...compare], success }, { signal, timeoutMs });
-    if (succeeded && sentAt >= this.#timeRefreshedAt + MACHINE_TIME_REFRESH_MS) void this.refreshTime(revision, sentAt);
-    return succeeded ? revision : undefined;
+  /** Rejects with NOT_FOUND if the machine has been deleted. Resolves with the store's revision. */
+  async confirmExistence(options: CallOptions): Promise<Revision> {
+    // A transaction is linearizable regardless of the client's default.
+    const { succeeded, revision } = await this.client.txn({ compare: [this.exists] }, options);
+    if (!succeeded) throw machineNotFoundError(this.keys.name);
+    return revision;
   }
 
-  /** Deletes the entries up to `revision`. Any that sort after a later entry are left to the next call. */
+  /** Resolves with undefined if a comparison fails, the format has been raised, or the machine has been deleted. */
+  async append(key: string, entry: MachineLogEntry | Uint8Array, options: AppendOptions): Promise<EntryPosition | undefined> {
+    const { format, lastRevision, signal, timeoutMs } = options;
+    const { head, log, clock } = this.keys;
+    const value = packValue("kind" in entry ? encodeLogEntry(entry) : entry);
+    const [compare, success] = [[this.exists, ...(options.compare ?? [])], [...(options.also ?? [])]];
+    const sentAt = this.elapsedNow();
+    const needsTime = sentAt >= this.#timeRefreshedAt + MACHINE_TIME_REFRESH_MS;
+    if (format === 1) {
+      const raisedFormat = "format" in entry ? entry.format : undefined;
+      compare.push({ key: head, value: "", ...(lastRevision === undefined ? {} : { modRevision: lastRevision }) });
+      success.unshift({ put: key, value }, { put: head, value: String(raisedFormat ?? "") });
+    } else if (needsTime) success.push({ put: clock, value: "" });
+    const name = mapKeyToBytes(key.slice(log.length));
+    const command = { kind: "appendEntry", name, value, lastRevision: lastRevision ?? 0 } as const;
+    const {
+      succeeded,
+      revision: storeRevision,
+      results,
+    } = await (format === 1
+      ? this.client.txn({ compare, success }, { signal, timeoutMs })
+      : this.#calls.runInTxn({ compare, success }, this.#prefix, command, { signal, timeoutMs }));
+    if (!succeeded) return undefined;
+    if (needsTime) void this.refreshTime(storeRevision, sentAt);
+    const revision = format === 1 ? storeRevision : results.at(-1);
+    return typeof revision === "number" ? { revision, storeRevision } : undefined;
+  }
+
+  /** Returns the entries of format 2 that follow `after`, or the first of them. Rejects with COMPACTED if they are gone. */
+  async readPage(after: Revision, options: LookupOptions): Promise<{ entries: StoredEntry[]; lastRevision: Revision }> {
+    const { createdAt, keys } = this;
+    const query = { kind: "machineEntries", createdAt, after } as const;
+    const { isLost, lastRevision, entries } = await lookUpLog(this.#calls, this.#prefix, query, LOG_PAGE, options);
+    if (isLost) {
+      const message = `the log of machine ${keys.name} no longer has the entries after revision ${after}`;
+      throw new EngineError("COMPACTED", message, { compactRevision: after });
+    }
+    const stored = entries.map(({ name, value, revision, storeRevision }) => ({
+      key: keys.log + mapKey(name),
+      value,
+      revision,
+      storeRevision,
+    }));
+    return { entries: stored, lastRevision };
+  }
+
+  /** Like readPage(), for all entries that were acknowledged before the call. */
+  async readTail(after: Revision, signal: AbortSignal): Promise<StoredEntry[]> {
+    const { entries, lastRevision } = await this.readPage(after, { signal });
+    while (entries.length > 0 && entries.at(-1)!.revision < lastRevision)
+      entries.push(...(await this.readPage(entries.at(-1)!.revision, { signal })).entries);
+    return entries;
+  }
+
+  /** Returns the revision of the last entry, as recent as the options require. */
+  readHead(format: MachineFormat, options: ReadOptions): Promise<Head> {
+    if (format === 1) return this.client.get(this.keys.head, options).then(headOfKey);
+    const { consistency, maxStalenessMs } = this.#calls.context.checkRead(options, READ_OPTIONS);
+    const { signal, timeoutMs } = options;
+    const read = { consistency, freshness: { maxStalenessMs }, signal, timeoutMs };
+    if ((options.consistency ?? maxStalenessMs ?? signal ?? timeoutMs) !== undefined) return this.#lookUpHead(read);
+    return (this.#nextHead ??= Promise.resolve().then(() => {
+      this.#nextHead = undefined;
+      return this.#lookUpHead(read);
+    }));
+  }
+
+  /** Like readHead(), but linearizable regardless of the client's settings. */
+  async readLatestHead(format: MachineFormat, options: CallOptions): Promise<Head> {
+    if (format > 1) return await this.#lookUpHead(options);
+    return headOfKey((await this.client.txn({ success: [{ get: this.keys.head }] }, options)).results[0]);
+  }
+
+  #lookUpHead(options: LookupOptions): Promise<LogHead> {
+    return lookUpLog(this.#calls, this.#prefix, { kind: "machineHead" }, LOG_HEAD, options);
+  }
+
+  /** Lets the entries of format 2 up to `snapshotRevision` expire, and deletes those of format 1. */
+  async trim(snapshotRevision: Revision, appliedRevision: Revision, options: CallOptions): Promise<void> {
+    const txn = { compare: [this.exists], success: [{ delete: { prefix: this.keys.log } }] };
+    await this.#calls.runInTxn(txn, this.#prefix, { kind: "trimLog", snapshotRevision, appliedRevision }, options);
+  }
+
+  /** Deletes the entries of format 1 up to `revision`. Any that sort after a later entry are left to the next call. */
   async truncate(revision: Revision, options: CallOptions): Promise<void> {
     const start = this.keys.log;
     const end = start + sortableNumber(revision);

@@ -86,7 +86,7 @@ export class MachineReplica {
     const [name, , extras] = logged;
     const key = extras?.key;
     // A process of 1.0.0-rc.5 would apply what the check rejects.
-    const isChecked = position.format > 1 && this.#checker.isDue(name);
+    const isChecked = position.format > 1 && this.#checker.isDue(name, position.clockMs);
     const outcome = isChecked
       ? this.#applyChecked(logged, origin, index)
       : this.#finish(name, this.#run(logged, origin, index, wantsResult || key !== undefined));
@@ -121,7 +121,7 @@ export class MachineReplica {
     const { position } = this;
     const { journal, hasThrown } = run;
     if (hasThrown) journal?.rollBack();
-    else this.#checker.onPassed(name, run.reachedObjects);
+    else this.#checker.onPassed(name, run.reachedObjects, position.clockMs);
     if (journal === undefined || (!hasThrown && journal.commit())) this.#migrated = undefined;
     // Without a journal, only the results show what the commands do.
     position.writesHash = mixHash(position.writesHash, journal === undefined || hasThrown ? hashRun(run) : journal.hash);
@@ -155,7 +155,7 @@ export class MachineReplica {
   /** Returns the description of the run. */
   #endRehearsal(name: string, run: CommandRun): string {
     run.journal?.rollBack();
-    if (!run.hasThrown) this.#checker.waitBetweenRuns(name);
+    if (!run.hasThrown) this.#checker.waitBetweenRuns(name, this.position.clockMs);
     return describeRun(run);
   }
 
@@ -212,7 +212,7 @@ export class MachineReplica {
     const { position } = this;
     const { state, hash } = yield* this.#convert(next, position.format, next.migrate !== undefined);
     this.#replaceState(state);
-    this.#checker.calls.clear();
+    this.#checker.clear();
     this.#rules = next;
     position.version = next.version;
     position.writesHash = hashPrimitive(position.writesHash, hash);
@@ -221,7 +221,7 @@ export class MachineReplica {
   /** Every process gives the objects the same IDs here, and starts its hash anew. */
   *raiseFormat(format: MachineFormat): Steps<void> {
     this.#replaceState((yield* this.#convert(this.#rules, format, false)).state);
-    this.#checker.calls.clear();
+    this.#checker.clear();
     Object.assign(this.position, { format, writesHash: 0 });
   }
 
@@ -231,7 +231,7 @@ export class MachineReplica {
     const create = (): object => (migrates ? runMigration(current.copy().root, rules) : current.root);
     let state = current;
     if (!isTrackedBy(rules, format)) state = new EncodableState(create(), machineCodecOf(rules, format));
-    else if (migrates || current.changes === undefined) state = yield* EncodableState.track(create);
+    else if (migrates || current.changes === undefined) state = yield* EncodableState.track(create, migrates);
     return { state, hash: migrates ? yield* hashInSteps(state.root) : 0 };
   }
 
@@ -283,7 +283,7 @@ export class MachineReplica {
     const { position, idempotencyKeys } = this;
     return {
       position: { ...position },
-      calls: [...this.#checker.calls],
+      calls: this.#checker.counts,
       nextId: changes?.nextId ?? 0,
       isDelta: since !== undefined,
       hasCodec: codec !== undefined,

@@ -5,7 +5,7 @@ import { scopeOf } from "../../../client/scope/scope.ts";
 import { diagnose } from "../../../doctor/diagnose.ts";
 import { DAY_MS } from "../../../host/time/time-units.ts";
 import { SimMachine } from "../../../testing/simulated/sim-process.ts";
-import { ledgerWithFee, openLedgerCluster } from "../test/ledger-machines.ts";
+import { collectMachineErrors, ledgerWithFee, openLedgerCluster } from "../test/ledger-machines.ts";
 import { defineMachine } from "./define-machine.ts";
 
 for (const rollback of [true, false]) {
@@ -47,6 +47,64 @@ for (const rollback of [true, false]) {
     for (const machine of machines) assert.deepEqual(await machine.query(({ values }) => values), []);
   });
 }
+
+test("in production, a command that reads the clock only in a later call is rejected if that follows a pause", async (t) => {
+  const cluster = await openLedgerCluster(t, { nodes: 1 });
+  const engine = cluster.engine("n1");
+  scopeOf(engine).host.checksEveryCommand = false;
+  const read = (): number => Date.now();
+  const commands = { stamp: (state: { at: number }, isLate: boolean) => (state.at = isLate ? read() : 0) };
+  const machine = await engine.machine(defineMachine({ name: "late", initial: { at: 0 }, commands }));
+  await Promise.all(Array.from({ length: 20 }, () => machine.execute("stamp", false)));
+  await cluster.clock.advance(11_000);
+  await assert.rejects(machine.execute("stamp", true), /is not deterministic/);
+});
+
+test("initial and migrate may not store what a command may not", async (t) => {
+  const engine = (await openLedgerCluster(t, { nodes: 1 })).engine("n1");
+  const first = defineMachine({ name: "site", initial: { home: "http://a/" as string | URL }, commands: {} });
+  const initial: typeof first.initial = { home: new URL("http://a/") };
+  await assert.rejects(engine.machine(defineMachine({ ...first, initial })), {
+    code: "INVALID_ARGUMENT",
+    message: /cannot keep.* URL/,
+  });
+  await (await engine.machine(first)).close();
+  const { errors, options } = collectMachineErrors();
+  const machine = await engine.machine(defineMachine({ ...first, version: 2, previous: first, migrate: () => initial }), options);
+  assert.equal(machine.version, 1);
+  assert.match(errors[0]!.message, /cannot take effect.*cannot keep.* URL/);
+});
+
+test("a repeated call rejects with the value that the first one threw", async (t) => {
+  const commands = {
+    fail(_state: object, thrown: unknown): never {
+      throw thrown;
+    },
+  };
+  const engine = (await openLedgerCluster(t, { nodes: 1 })).engine("n1");
+  const machine = await engine.machine(defineMachine({ name: "failing", initial: {}, commands }));
+  for (const [at, thrown] of ["sold out", undefined, { status: 409 }].entries()) {
+    const call = (): Promise<unknown> => machine.execute("fail", thrown, { idempotencyKey: String(at) });
+    const expected = { status: "rejected", reason: thrown };
+    assert.deepEqual(await Promise.allSettled([call(), call()]), [expected, expected]);
+  }
+});
+
+test("without rollback, views that overlap get no snapshot, which would separate them", async (t) => {
+  const views = defineMachine({
+    name: "views",
+    initial: { all: new Uint8Array(2), last: new Uint8Array(1) },
+    rollback: false,
+    commands: { link: (state) => void (state.last = state.all.subarray(1)), add: ({ all, last }) => (last[0]!++, all[1]) },
+  });
+  const engine = (await openLedgerCluster(t, { nodes: 1, engine: { log: () => {} } })).engine("n1");
+  const { errors, options } = collectMachineErrors();
+  const first = await engine.machine(views, options);
+  await first.execute("link");
+  await first.close();
+  assert.match(errors[0]!.message, /cannot be encoded.*two views of one buffer/);
+  assert.equal(await (await engine.machine(views, options)).execute("add"), 1);
+});
 
 test("a command whose changes cannot be rolled back is not run twice", async (t) => {
   const search = defineMachine({

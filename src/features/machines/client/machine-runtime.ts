@@ -43,10 +43,11 @@ export class MachineRuntime {
   readonly #onError: MachineOptions["onError"];
   readonly #failureLog: FailureLog;
 
-  constructor({ host, rootClient, namespace }: Scope, code: MachineCode, onError: MachineOptions["onError"]) {
+  constructor(scope: Scope, code: MachineCode, onError: MachineOptions["onError"]) {
+    const { host, namespace } = scope;
     this.code = code;
     this.host = host;
-    this.log = new MachineLog(rootClient, host, new MachineKeys(namespace, code.name));
+    this.log = new MachineLog(scope, new MachineKeys(namespace, code.name));
     this.waits = new MachineWaits(code.name, host.clock);
     this.#onError = onError;
     this.#failureLog = new FailureLog(host.clock, host.log);

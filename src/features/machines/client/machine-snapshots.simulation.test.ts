@@ -173,7 +173,7 @@ test("a full store rejects commands and loses none, the machine still opens, and
   assert.equal(await reopened.execute("write", { id: 0, bytes: noise(1, 0) }), written + 1);
 });
 
-test("a process that compaction has overtaken reloads, and a call with an idempotency key still gets its result", async (t) => {
+test("a process whose entries have expired reloads, and a call with an idempotency key still gets its result", async (t) => {
   const cluster = await openLedgerCluster(t);
   const client = await cluster.connect();
   const behind = await client.machine(ledgerWithFee(1));
@@ -189,7 +189,7 @@ test("a process that compaction has overtaken reloads, and a call with an idempo
   const other = await leader.machine(ledgerWithFee(1));
   assert.equal(await other.execute("pay", 9), 970);
   await other.close();
-  await leader.maintenance.compact((await leader.put("later", "")).revision);
+  await cluster.clock.advance(80_000);
   cluster.heal();
   const [withKey, without] = await calls;
   assert.deepEqual(withKey, { status: "fulfilled", value: 990 });
@@ -240,6 +240,7 @@ test("opening waits for a quorum, and a call that times out says whether it may 
 test("keys that were changed by hand are reported, and are not taken for the machine's state", async (t) => {
   const cluster = await openLedgerCluster(t, { nodes: 1, engine: { log: () => {} } });
   const prefix = "__d-engine/machines/ledger/";
+  scopeOf(cluster.engine("n1")).host.featureLevel = () => 1;
   const machine = await cluster.engine("n1").machine(ledgerWithFee(1));
   await cluster.engine("n1").put(`${prefix}log/junk`, "junk");
   assert.equal(await machine.execute("pay", 9), 990);
@@ -250,17 +251,20 @@ test("keys that were changed by hand are reported, and are not taken for the mac
   await assert.rejects(engine.machine(ledgerWithFee(1)), { code: "CORRUPT", message: /a snapshot with the hash/ });
 });
 
-test("a forged request for a snapshot gets one, and a forged entry is ignored", async (t) => {
+test("a forged request for a snapshot gets none, and a forged entry is ignored", async (t) => {
   const cluster = await openLedgerCluster(t, { nodes: 1 });
   const engine = cluster.engine("n1");
   const machine = await engine.machine(ledgerWithFee(1));
   const prefix = "__d-engine/machines/ledger/";
   await engine.put(`${prefix}control/processes/forged`, JSON.stringify({ version: 1, status: "stuck", needsRevision: 1e15 }));
   await cluster.clock.advance(100);
-  assert.match(await engine.metrics(), /d_engine_machine_snapshots_total\{machine="ledger"\} 1\n/);
+  assert.match(await engine.metrics(), /d_engine_machine_snapshots_total\{machine="ledger"\} 0\n/);
   const warnings = t.mock.method(process, "emitWarning", () => {});
   const entry = { kind: "commands", version: 1, atMs: 0, commands: [["pay", 1, { key: null }]] };
-  await engine.put(`${prefix}log/forged`, `\0${JSON.stringify(entry)}`);
+  const value = Buffer.from(`\0${JSON.stringify(entry)}`);
+  const command = { kind: "appendEntry", name: Buffer.from("forged"), value, lastRevision: 0 } as const;
+  await scopeOf(engine).internalCalls.runInTxn({}, Buffer.from(prefix), command, {});
+  assert.equal(await machine.query(({ payments }) => payments), 0);
   assert.equal(await machine.execute("pay", 9), 990);
   assert.match(String(warnings.mock.calls[0]?.arguments[0]), /which is not a log entry/);
 });

@@ -5,6 +5,7 @@
  */
 import type { CallOptions, KeyValue, Revision } from "../../../client/kv.ts";
 import type { Comparison, Op } from "../../../client/transaction.ts";
+import { EngineError } from "../../../errors.ts";
 import { createHash } from "../../../host/node-builtins.ts";
 import {
   checkFormat,
@@ -18,7 +19,7 @@ import {
   type ReplicaPosition,
   type SnapshotManifest,
 } from "../format.ts";
-import type { MachineLog } from "./machine-log.ts";
+import { entryOfKey, type MachineLog, type StoredEntry } from "./machine-log.ts";
 
 /** Encoding and compressing one takes a few milliseconds, and storing it does not delay other writes. */
 const CHUNK_BYTES_MAX = 128 << 10;
@@ -165,23 +166,21 @@ export interface StoredMachine {
   /** Still packed, which takes a fraction of the memory. */
   readonly chunks: Uint8Array[];
   /** The entries after the snapshot, in order. */
-  readonly tail: readonly KeyValue[];
-  /** The number of entries that have ever been appended. */
+  readonly tail: readonly StoredEntry[];
+  /** In format 1, the number of entries that have ever been appended. */
   readonly entries: number;
 }
 
 /** Reads all that was acknowledged before the call. Rejects with NOT_FOUND, CORRUPT, INCOMPATIBLE, or the errors of a scan. */
 export async function readStoredMachine(log: MachineLog, signal: AbortSignal): Promise<StoredMachine> {
   const { client, keys } = log;
-  // A transaction is linearizable regardless of the client's default.
-  const { succeeded, revision: minRevision } = await client.txn({ compare: [log.exists] }, { signal });
-  if (!succeeded) throw machineNotFoundError(keys.name);
+  const minRevision = await log.confirmExistence({ signal });
   const scan = client.scan({ prefix: keys.prefix }, { minRevision, signal });
   const { revision } = await scan.ready({ signal });
   let manifest: SnapshotManifest | undefined;
   let head: KeyValue | undefined;
   let hash: SnapshotHash | undefined;
-  const tail: KeyValue[] = [];
+  const keyEntries: StoredEntry[] = [];
   const chunks: Uint8Array[] = [];
   // The manifest sorts before the log and the chunks.
   for await (const kv of scan) {
@@ -189,7 +188,7 @@ export async function readStoredMachine(log: MachineLog, signal: AbortSignal): P
       manifest = parseManifest(kv.value);
       hash = manifest && new SnapshotHash(checkFormat(keys.name, manifest.format));
     } else if (kv.key === keys.head) head = kv;
-    else if (kv.key.startsWith(keys.log) && kv.modRevision > (manifest?.revision ?? 0)) tail.push(kv);
+    else if (kv.key.startsWith(keys.log) && kv.modRevision > (manifest?.revision ?? 0)) keyEntries.push(entryOfKey(kv));
     // A delta that has not taken effect leaves further chunks.
     else if (kv.key.startsWith(`${keys.snapshots}${manifest?.id}/`) && chunks.length < manifest!.chunks) {
       chunks.push(kv.value);
@@ -200,5 +199,26 @@ export async function readStoredMachine(log: MachineLog, signal: AbortSignal): P
   if (manifest === undefined) throw corruptMachineError(keys, "a manifest", "none");
   const sha256 = hash!.digest();
   if (sha256 !== manifest.sha256) throw corruptMachineError(keys, `a snapshot with the hash ${manifest.sha256}`, sha256);
-  return { revision, manifest, chunks, tail: tail.toSorted((a, b) => a.modRevision - b.modRevision), entries: head.version - 1 };
+  const tail =
+    manifest.format === 1
+      ? keyEntries.toSorted((a, b) => a.revision - b.revision)
+      : await readTail(log, manifest, revision, signal);
+  return { revision, manifest, chunks, tail, entries: head.version - 1 };
+}
+
+/** The entries have no past versions, so a later snapshot may have let them expire since the manifest was read at `readAt`. */
+async function readTail(
+  log: MachineLog,
+  { revision }: SnapshotManifest,
+  readAt: Revision,
+  signal: AbortSignal,
+): Promise<StoredEntry[]> {
+  try {
+    return await log.readTail(revision || log.createdAt, signal);
+  } catch (error) {
+    if (!EngineError.is(error, "COMPACTED")) throw error;
+    const compare = [log.exists, { key: log.keys.manifest, modRevision: { lessThan: readAt + 1 } }];
+    const { succeeded: isCurrent } = await log.client.txn({ compare }, { signal });
+    throw isCurrent ? corruptMachineError(log.keys, `the log after revision ${revision}`, "none") : error;
+  }
 }

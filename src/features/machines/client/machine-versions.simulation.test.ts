@@ -127,8 +127,7 @@ for (const [size, padding] of [
     // The odd one is the oldest, and sends the command, so only the majority is against it.
     const changed = await cluster.engine("n1").machine(withFee(2), odd.options);
     const others = await Promise.all(["n2", "n3"].map((name) => cluster.engine(name).machine(withFee(1), usual.options)));
-    await changed.execute("pay", 9);
-    while (odd.errors.length === 0) await cluster.clock.advance(10);
+    await assert.rejects(changed.execute("pay", 9), { code: "UNAVAILABLE", mayHaveApplied: true });
     assert.match(odd.errors[0]!.message, /machine ledger has diverged in this process/);
     await assert.rejects(
       changed.query({ consistency: "eventual" }, () => 1),
@@ -164,32 +163,51 @@ test("a rebuild that only renames keeps working beside the earlier build", async
   assert.deepEqual([await rebuilt.execute("pay", 9), errors], [960, []]);
 });
 
-/** @guarantee state-machines */
-test("two processes with different rules return no result, until one of them has a majority", async (t) => {
-  const cluster = await openLedgerCluster(t);
-  const old = await cluster.engine("n1").machine(ledgerByRule("usual"), quiet);
-  const changed = await cluster.engine("n2").machine(ledgerByRule("generous"), quiet);
-  const split = { code: "UNAVAILABLE", message: /no state has a majority/ };
-  await assert.rejects(changed.execute("pay", 9), { ...split, mayHaveApplied: true });
-  await cluster.clock.advance(5_000);
-  for (const machine of [old, changed])
-    await assert.rejects(
-      machine.query({ consistency: "eventual" }, () => 1),
-      split,
-    );
-  const third = await cluster.engine("n3").machine(ledgerByRule("usual"), quiet);
-  await cluster.clock.advance(5_000);
-  for (const machine of [old, changed, third]) assert.equal(await machine.query(({ balance }) => balance), 990);
-});
+const CHANGES = {
+  "a command": [ledgerByRule("usual"), ledgerByRule("generous")],
+  "a constant": [ledgerWithFee(1), ledgerWithFee(0)] as unknown as ReturnType<typeof ledgerByRule>[],
+};
 
-test("newcomers with different rules cannot outvote a result that was returned before they came", async (t) => {
-  const cluster = await openLedgerCluster(t);
-  const old = await cluster.engine("n1").machine(ledgerByRule("usual"));
-  await cluster.clock.advance(1_000);
-  assert.equal(await old.execute("pay", 9), 990);
-  const opened = await Promise.all(["n2", "n3"].map((name) => cluster.engine(name).machine(ledgerByRule("generous"), quiet)));
-  await cluster.clock.advance(5_000);
-  for (const machine of [old, ...opened]) assert.equal(await machine.query(({ balance }) => balance), 990);
+for (const [change, [usual, generous]] of Object.entries(CHANGES)) {
+  /** @guarantee state-machines */
+  test(`two processes that differ in ${change} return no result, until one of them has a majority`, async (t) => {
+    const cluster = await openLedgerCluster(t);
+    const old = await cluster.engine("n1").machine(usual!, quiet);
+    const changed = await cluster.engine("n2").machine(generous!, quiet);
+    const split = { code: "UNAVAILABLE", message: /no state has a majority/ };
+    await assert.rejects(changed.execute("pay", 9), { ...split, mayHaveApplied: true });
+    await cluster.clock.advance(5_000);
+    for (const machine of [old, changed])
+      await assert.rejects(
+        machine.query({ consistency: "eventual" }, () => 1),
+        split,
+      );
+    const third = await cluster.engine("n3").machine(usual!, quiet);
+    await cluster.clock.advance(5_000);
+    for (const machine of [old, changed, third]) assert.equal(await machine.query(({ balance }) => balance), 990);
+  });
+
+  test(`newcomers that differ in ${change} cannot outvote a result that was returned before they came`, async (t) => {
+    const cluster = await openLedgerCluster(t);
+    const old = await cluster.engine("n1").machine(usual!);
+    await cluster.clock.advance(1_000);
+    assert.equal(await old.execute("pay", 9), 990);
+    const opened = await Promise.all(["n2", "n3"].map((name) => cluster.engine(name).machine(generous!, quiet)));
+    await cluster.clock.advance(5_000);
+    for (const machine of [old, ...opened]) assert.equal(await machine.query(({ balance }) => balance), 990);
+  });
+}
+
+test("a killed process with the same commands delays calls only once, and does not keep another from opening", async (t) => {
+  const cluster = await openLedgerCluster(t, { engine: { leaseTtlMs: 600_000, log: () => {} } });
+  const leader = await cluster.leader();
+  const follower = cluster.engines.find(({ name }) => name !== leader.name)!;
+  const survivor = await leader.machine(V1);
+  await follower.machine(V1);
+  await cluster.crash(follower.name);
+  assert.equal(await survivor.execute("pay", 9, { timeoutMs: 2_000 }), 990);
+  assert.equal(await survivor.execute("pay", 9, { timeoutMs: 500 }), 980);
+  assert.equal(await (await leader.machine(V1, { timeoutMs: 3_000 })).query(({ balance }) => balance), 980);
 });
 
 test("while a new version waits, its queries migrate the state once for each change", async (t) => {

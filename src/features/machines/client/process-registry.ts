@@ -158,9 +158,7 @@ export class ProcessRegistry {
       const record = kv && parseProcessRecord(kv.value);
       const session = key.slice(keys.processes.length);
       if (record === undefined) return void this.processes.delete(session);
-      // A forged revision in the future would cause one snapshot after another.
-      const needsRevision = Math.min(record.needsRevision ?? 0, kv!.modRevision);
-      this.processes.set(session, { ...record, needsRevision, registeredAt: kv!.createRevision, updatedAt: kv!.modRevision });
+      this.processes.set(session, { ...record, registeredAt: kv!.createRevision, updatedAt: kv!.modRevision });
     }
   }
 }

@@ -16,7 +16,7 @@ const NEWLINE = 0x0a;
 /** Throws what the encoding throws. */
 export function* encodeInitialState({ newest, initial }: MachineCode, format: MachineFormat): Steps<SnapshotContents> {
   const codec = machineCodecOf(newest, format);
-  const encoder = new GraphEncoder();
+  const encoder = new GraphEncoder({ isPlainOnly: newest.rollback });
   const state = codec === undefined ? [] : [encodeWith(codec, codec === FORMAT_1_CODEC ? copyValue(initial) : initial)];
   for (const line of codec === undefined ? encoder.encodeValue(initial) : []) {
     state.push(Buffer.from(line));

@@ -46,12 +46,13 @@ export class StateJournal implements DraftHost {
   readonly isStrict: boolean;
   /** Set if the state is tracked. */
   readonly #log: ChangeLog | undefined;
-  /** The tracked objects that the command has reached, each followed by its stand-in, and the stand-ins of the others. */
+  /** The tracked objects that the command has reached, each followed by its stand-in, unless they are flat. */
   readonly #reached: object[] = [];
   /** The drafts with which that list starts. */
   readonly #firstDrafts: Draft[] = [];
+  /** The stand-ins of the objects that are not tracked. */
   #untracked: Map<object, object> | undefined;
-  /** The flat objects among them, each followed by its copy. The map is filled only on demand. */
+  /** The flat objects, each followed by its copy. The map is filled only on demand. */
   #flat: Properties[] = [];
   #originals: Map<object, object> | undefined;
   #leaves: SavedLeaf[] | undefined;
@@ -95,12 +96,15 @@ export class StateJournal implements DraftHost {
   #standInOf(object: object): object | undefined {
     const slot = Tracked.slotOf(object);
     if (slot < 0) return this.#untracked?.get(object);
+    if (slot < this.#flat.length && this.#flat[slot] === object) return this.#flat[slot + 1];
     return slot < this.#reached.length && this.#reached[slot] === object ? this.#reached[slot + 1] : undefined;
   }
 
   #reach(object: object, parentPath: number, key: unknown): object {
-    const standIn = this.#copyIfFlat(object) ?? this.#createStandIn(object, parentPath, key);
     this.cost++;
+    const copy = this.#copyIfFlat(object);
+    if (copy !== undefined) return copy;
+    const standIn = this.#createStandIn(object, parentPath, key);
     if (Tracked.slotOf(object) < 0) (this.#untracked ??= new Map()).set(object, standIn);
     else Tracked.setSlot(object, this.#reached.push(object, standIn) - 2);
     return standIn;
@@ -108,16 +112,17 @@ export class StateJournal implements DraftHost {
 
   #copyIfFlat(object: object): object | undefined {
     if (this.#log === undefined || Object.getPrototypeOf(object) !== Object.prototype) return undefined;
-    // An empty object may be a dictionary of objects. On a copy, the key "__proto__" would lead a command to Object.prototype.
-    const size = Tracked.sizeOf(object);
-    if (size === 0 || size > FLAT_KEYS_MAX) return undefined;
-    const copy: Properties = {};
+    if (Tracked.sizeOf(object) > FLAT_KEYS_MAX) return undefined;
+    let hasValue = false;
     for (const key in object) {
       const value = (object as Properties)[key];
       if (isObjectValue(value)) return undefined;
-      copy[key] = value;
+      hasValue ||= value !== undefined && value !== null;
     }
-    this.#flat.push(object as Properties, copy);
+    // It may be a dictionary of objects. On a copy, the key "__proto__" would lead a command to Object.prototype.
+    if (!hasValue) return undefined;
+    const copy: Properties = { ...object };
+    Tracked.setSlot(object, this.#flat.push(object as Properties, copy) - 2);
     return copy;
   }
 
@@ -126,7 +131,10 @@ export class StateJournal implements DraftHost {
     const path = this.#log === undefined ? hashPrimitive(parentPath, key) : Tracked.idOf(object);
     if (kind === "date" || kind === "bytes")
       (this.#leaves ??= []).push({ leaf: object, before: createShell(object, kind), path });
-    if (kind === "other") this.isComplete = false;
+    if (kind === "other") {
+      this.isComplete = false;
+      this.#log?.onExposed(object);
+    }
     if (kind === "bytes") this.cost += Math.floor((object as ArrayBuffer).byteLength / BYTES_PER_OBJECT);
     const standIn = createDraft(this, object, kind, path);
     const { length } = this.#firstDrafts;
@@ -313,10 +321,16 @@ function hasLeafChanged({ leaf, before }: SavedLeaf): boolean {
   return kindOfValue(leaf) === "date" ? !Object.is(Number(leaf), Number(before)) : !bytesOf(leaf).equals(bytesOf(before));
 }
 
-/** Also compares the order of the keys. */
+/** The keys and values of one flat object. */
+const properties: unknown[] = [];
+
+/** Also compares the order of the keys. A loop reads the properties of its own object several times as fast as another's. */
 function isFlatEqual(original: Properties, copy: Properties): boolean {
-  const keys = Object.keys(copy);
-  let at = 0;
-  for (const key in original) if (key !== keys[at++] || !Object.is(original[key], copy[key])) return false;
-  return at === keys.length && Object.getPrototypeOf(copy) === Object.prototype;
+  let [length, at] = [0, 0];
+  for (const key in original) {
+    properties[length++] = key;
+    properties[length++] = original[key];
+  }
+  for (const key in copy) if (at === length || key !== properties[at++] || !Object.is(copy[key], properties[at++])) return false;
+  return at === length && Object.getPrototypeOf(copy) === Object.prototype;
 }

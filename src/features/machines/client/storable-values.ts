@@ -1,7 +1,7 @@
 /** What a command may store in a state that has the default encoding. Every process must reject the same commands. */
 import { describeObject } from "../../../client/validation.ts";
 import { dateOf } from "../../../host/time/clock.ts";
-import { isOfSubclass, UNTIL_FORMAT_2, type ValueKind } from "./machine-values.ts";
+import { bytesOf, isOfSubclass, UNTIL_FORMAT_2, type ValueKind } from "./machine-values.ts";
 
 /** The most that every supported runtime can hold, and encode as one line. Replicated. */
 const ENTRIES_MAX: Partial<Record<ValueKind, number>> = {
@@ -53,6 +53,18 @@ export function checkSurvivesSnapshots(value: object, kind: ValueKind, isTracked
   }
 }
 
-function unsupportedError(what: string): TypeError {
+/** Each is stored by itself, so a write to one would change another only until a process loads the snapshot. */
+export function checkDisjoint(byteArrays: readonly object[]): void {
+  const views = byteArrays.map(bytesOf).filter(({ length }) => length > 0);
+  for (const group of Map.groupBy(views, ({ buffer }) => buffer).values()) {
+    let end = 0;
+    for (const { byteOffset, length } of group.toSorted((a, b) => a.byteOffset - b.byteOffset)) {
+      if (byteOffset < end) throw unsupportedError("the overlap of two views of one buffer");
+      end = byteOffset + length;
+    }
+  }
+}
+
+export function unsupportedError(what: string): TypeError {
   return new TypeError(`a state cannot keep ${what}, which snapshots would lose; store plain data, or give the machine a codec`);
 }

@@ -1,10 +1,11 @@
-/** What a node does for state machines: it lists their manifests, and examines their logs for the doctor. */
+/** What a node does for state machines: it serves their logs, lists their manifests, and examines their logs for the doctor. */
 import type { ListingQuery } from "../../../core/listings.ts";
 import type { NodeFeature } from "../../../node/feature-hooks.ts";
 import { SEEK_COST } from "../../../node/listings/key-listings.ts";
 import { ListingPage, SmallestStrings, type ListingContext } from "../../../node/listings/listing-page.ts";
 import type { Sliced } from "../../../node/listings/visible-keys.ts";
 import { diagnoseHungCommands } from "./hung-commands.ts";
+import { LogLookups } from "./log-lookups.ts";
 
 function* listManifests({ keys, machine }: ListingContext, query: ListingQuery): Sliced<ListingPage<string>> {
   const { machineManifests } = machine.data;
@@ -19,4 +20,8 @@ function* listManifests({ keys, machine }: ListingContext, query: ListingQuery):
   return page;
 }
 
-export const MACHINE_NODE: NodeFeature = { listings: { machines: listManifests }, diagnose: diagnoseHungCommands };
+export const MACHINE_NODE: NodeFeature = {
+  listings: { machines: listManifests },
+  createLookups: (context) => new LogLookups(context),
+  diagnose: diagnoseHungCommands,
+};

@@ -1,12 +1,10 @@
 /**
- * Finds the commands that never return, for the doctor. A process that hangs can report nothing, but every log entry's key has
+ * Finds the commands that never return, for the doctor. A process that hangs can report nothing, but every log entry's name has
  * the revision that its writer had applied, and a healthy machine follows each command with a check within seconds.
  */
 import { mapKey, mapKeyToBytes } from "../../../core/bytes.ts";
 import { MACHINE_MANIFEST_SUFFIX, MACHINES_DIRECTORY, RESERVED_SEGMENT } from "../../../core/feature-keys.ts";
-import { prefixSpan } from "../../../core/key-spans.ts";
-import { spanToInterval } from "../../../core/kv/auth/grants.ts";
-import type { MvccStore } from "../../../core/kv/state/mvcc-store.ts";
+import type { KvMachine } from "../../../core/kv/machine/machine.ts";
 import { decodeJson, decodeText } from "../../../host/text.ts";
 import type { LookupContext } from "../../../node/feature-hooks.ts";
 import type { FeatureFinding } from "../../../protocol/diagnostics-messages.ts";
@@ -15,7 +13,7 @@ import { decodeLogEntry, MachineKeys, parseManifest, type ReplayRecord } from ".
 
 const MARKER = RESERVED_SEGMENT + MACHINES_DIRECTORY;
 const MACHINES_MAX = 1_000;
-/** Each process has at most one entry that it has not applied, and those sort last. */
+/** Each process has at most one entry that it has not applied, and those are the last. */
 const EXAMINED_ENTRIES_MAX = 64;
 const FINDINGS_MAX = 20;
 const NAMES_MAX = 10;
@@ -29,14 +27,14 @@ export function diagnoseHungCommands(context: LookupContext): FeatureFinding[] {
     const at = path.lastIndexOf(MARKER);
     if (at < 0) continue;
     const keys = new MachineKeys(path.slice(0, at), path.slice(at + MARKER.length));
-    const names = findHungCommands(data, keys, sentBeforeMs);
+    const names = findHungCommands(context.machine, keys, sentBeforeMs);
     if (names.length > 0 && findings.push(toFinding(path.replace(MARKER, ""), names)) === FINDINGS_MAX) break;
   }
   return findings;
 }
 
 /** Returns the names of the commands that it may be. */
-function findHungCommands(data: MvccStore, keys: MachineKeys, sentBeforeMs: number): string[] {
+function findHungCommands({ data, features }: KvMachine, keys: MachineKeys, sentBeforeMs: number): string[] {
   const { table } = data;
   const read = (key: string): Uint8Array | undefined => {
     const ref = data.live(mapKeyToBytes(key));
@@ -46,14 +44,11 @@ function findHungCommands(data: MvccStore, keys: MachineKeys, sentBeforeMs: numb
   const manifest = stored && parseManifest(stored);
   // A large state in format 1 gets no regular checks, and no machine does while a live process holds the lock.
   if (manifest?.format !== 2 || (lock !== undefined && read(keys.processes + mapKey(lock)) !== undefined)) return [];
-  const cursor = table.cursor(spanToInterval(prefixSpan(keys.log)), "descending");
-  const refs: number[] = [];
-  for (let examined = 0, ref; examined < EXAMINED_ENTRIES_MAX && (ref = cursor.next()) !== 0; examined++)
-    if (table.version(ref) > 0) refs.push(ref);
-  const applied = Math.max(manifest.revision, ...refs.map((ref) => keys.appliedRevisionOf(mapKey(table.key(ref)))));
-  const entries = refs.flatMap((ref) => {
-    const entry = table.revision(ref) > applied ? decodeLogEntry(table.value(ref))?.entry : undefined;
-    return entry?.kind === "commands" && entry.format === undefined ? [entry] : [];
+  const last = features.machineLogs.lastEntriesOf(mapKeyToBytes(keys.prefix), EXAMINED_ENTRIES_MAX);
+  const applied = Math.max(manifest.revision, ...last.map(({ name }) => keys.appliedRevisionOf(keys.log + mapKey(name))));
+  const entries = last.flatMap(({ revision, value }) => {
+    const entry = revision > applied ? decodeLogEntry(value)?.entry : undefined;
+    return entry?.kind === "commands" ? [entry] : [];
   });
   if (!entries.some(({ atMs }) => atMs < sentBeforeMs)) return [];
   const replayed = (replay && decodeJson(replay)) as ReplayRecord | undefined;

@@ -98,6 +98,8 @@ const ACK_AND_CLAIM = {
   line: "ready",
 } as const;
 
+const APPEND_ENTRY = { kind: "appendEntry", name: key, value: key, lastRevision: 0 } as const;
+
 const COMMANDS: Cases<(keyof typeof header & `OP_${string}`) | keyof CommandSets> = {
   OP_PUT: [
     ["write", write((batch) => batch.put(key, key)), reseed],
@@ -185,6 +187,7 @@ const COMMANDS: Cases<(keyof typeof header & `OP_${string}`) | keyof CommandSets
   caches: [
     ["read and write", write((batch) => batch.record(CACHE_COMMAND_SET, key, { kind: "delete", key, holder: 0, claim: 0 }))],
   ],
+  machineLogs: [["write", write((batch) => batch.txn(packedTxn({ success: [{ kind: "record", key, command: APPEND_ENTRY }] })))]],
   OP_FREE_HISTORY: [["any user", write((batch) => batch.freeHistory(2)), onlyMembers]],
   OP_NO_SPACE: [["any user", noSpace(), onlyMembers]],
 };
