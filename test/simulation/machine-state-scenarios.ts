@@ -51,7 +51,8 @@ async function killDuringSnapshots(seed: number): Promise<void> {
     const writer = await open(name);
     for (let count = 0; count < 6; count++) await run(random.chance(0.5) ? writer : survivor);
     await writer.query(() => {});
-    const watch = cluster.engine("n1").watch({ prefix: `${PREFIX}snapshots/` }, { only: "puts", fromRevision: writer.revision });
+    const { revision } = await cluster.engine("n1").txn({});
+    const watch = cluster.engine("n1").watch({ prefix: `${PREFIX}snapshots/` }, { only: "puts", fromRevision: revision + 1 });
     let isClosed = false;
     const closing = writer.close().then(
       () => (isClosed = true),

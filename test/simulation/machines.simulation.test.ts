@@ -68,7 +68,7 @@ testMutants("test/simulation/machine-state-scenarios.ts", [
   [
     "a delta lacks the objects that are new",
     "kills",
-    /another state|Cannot read properties of undefined/,
+    /another state|have diverged|Cannot read properties of undefined/,
     [`${CLIENT}/change-log.ts`, "first: since?.nextId ?? 1", "first: since === undefined ? 1 : this.nextId"],
   ],
 ]);

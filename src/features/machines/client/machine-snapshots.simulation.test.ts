@@ -62,7 +62,7 @@ test("close() stores only what has changed, and the deltas are replaced by a bas
     const input = { id: 1, bytes: noise(40_000, round) };
     assert.equal(await machine.execute("write", input, { idempotencyKey: `write ${round}` }), round);
     assert.equal(await machine.execute("write", { id: 1, bytes: noise(40_000, 1) }, { idempotencyKey: "write 1" }), 1);
-    const { revision } = machine;
+    const { revision } = await engine.put("before the snapshot", "");
     await machine.close();
     const { kvs } = await engine.range({ prefix: "__d-engine/machines/files/snapshots/" }, { minModRevision: revision });
     assert.ok(kvs.reduce((bytes, { value }) => bytes + value.length, 0) < 50_000);
