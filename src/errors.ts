@@ -529,8 +529,44 @@ export function incompatibleError(
   return new EngineError("INCOMPATIBLE", message, { resource, found, supported });
 }
 
-export function invalidArgument(argument: string, reason: string, options?: ErrorOptions): EngineError<"INVALID_ARGUMENT"> {
-  return new EngineError("INVALID_ARGUMENT", `${argument}: ${reason}`, { argument, reason }, options);
+/** Returns an option as the interface that was used spells it, or with `value` how to set it to that there. */
+export type Spell = (option: string, value?: string | boolean) => string;
+
+/** An interface's names for the options that it spells otherwise than the API, such as --if-wiped for `ifWiped`. */
+export type OptionNames = Readonly<Record<string, string>>;
+
+export function spellerOf({ optionNames }: { readonly optionNames?: OptionNames | undefined }): Spell {
+  return (option, value) => {
+    const name = optionNames?.[option];
+    if (name !== undefined) return value === undefined ? name : `${name}=${value}`;
+    if (value !== undefined) return `${option}: ${JSON.stringify(value)}`;
+    // An ordinary word would not look like an option.
+    return /^[a-z]+$/.test(option) ? `\`${option}\`` : option;
+  };
+}
+
+/** The reasons that name other options, for describeInvalidOption(). */
+const wordings = /* @__PURE__ */ new WeakMap<EngineError, (spell: Spell) => string>();
+
+/** A `reason` that names other options is a function, so that each interface can word it in its own spelling. */
+export function invalidArgument(
+  argument: string,
+  reason: string | ((spell: Spell) => string),
+  options?: ErrorOptions,
+): EngineError<"INVALID_ARGUMENT"> {
+  if (typeof reason === "string")
+    return new EngineError("INVALID_ARGUMENT", `${argument}: ${reason}`, { argument, reason }, options);
+  const error = invalidArgument(argument, reason(spellerOf({})), options);
+  wordings.set(error, reason);
+  return error;
+}
+
+/** Words the error for an interface other than the API. */
+export function describeInvalidOption(error: EngineError<"INVALID_ARGUMENT">, optionNames: OptionNames): string {
+  const { argument, reason } = error.details;
+  // A message that was worded separately has advice which the reason lacks.
+  if (error.message !== `${argument}: ${reason}`) return error.message;
+  return `${optionNames[argument] ?? argument}: ${wordings.get(error)?.(spellerOf({ optionNames })) ?? reason}`;
 }
 
 /** Reports whatever `use` throws as INVALID_ARGUMENT. The reason is the error's message, after `context` if there is one. */

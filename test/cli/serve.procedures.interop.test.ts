@@ -104,7 +104,7 @@ void test(
       const member = start(i, ["--initial-cluster-token", "new"]);
       if (i < 2)
         await Promise.all([
-          member.waitForOutput(/uses a different bootstrap-token/),
+          member.waitForOutput(/uses a different bootstrap token/),
           member.waitForOutput(/a majority is not enough/),
         ]);
     }

@@ -71,7 +71,7 @@ for (const [writer, reader, backend, ending] of [
     if (writer === RC4 && backend === "module")
       await assert.rejects(Engine.open({ dataDir: options.dataDir }), {
         code: "INCOMPATIBLE",
-        message: /`recordStore` set to that module/,
+        message: /that module as its record store/,
       });
     const second = await start(context, reader, options);
     await second.request({ kind: "check", hasMachines: writer !== RC4 });

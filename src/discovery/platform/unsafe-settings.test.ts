@@ -3,9 +3,10 @@ import { test } from "node:test";
 import { detectHostingPlatform } from "../../host/hosting-platform.ts";
 import { isOnVolume } from "../../host/files/node-volume.ts";
 import { findUnsafeSettings } from "./unsafe-settings.ts";
+import { spellerOf } from "../../errors.ts";
 
 const find = (env: Record<string, string>, { hasBackup = true, hasVolume = false } = {}): string =>
-  findUnsafeSettings(detectHostingPlatform(env)!, { hasBackup, hasVolume })
+  findUnsafeSettings(detectHostingPlatform(env)!, { hasBackup, hasVolume }, spellerOf({}))
     .map(({ message }) => message)
     .join("\n");
 

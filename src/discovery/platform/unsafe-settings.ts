@@ -1,6 +1,7 @@
 /** Finds the settings of a hosting platform under which a routine stop loses the cluster. */
 import { describeMissingNetwork, type HostingPlatform } from "../../host/hosting-platform.ts";
 import { createWarning, type StatusWarning } from "../../protocol/warning-codes.ts";
+import type { Spell } from "../../errors.ts";
 
 /** A replica needs a few round trips to its peer and to the bucket to leave or seal. A shorter grace period gets a warning. */
 const DISCOVERY_GRACE_MS_MIN = 3_000;
@@ -9,6 +10,7 @@ const DISCOVERY_GRACE_MS_MIN = 3_000;
 export function findUnsafeSettings(
   platform: HostingPlatform,
   { hasBackup, hasVolume }: { readonly hasBackup: boolean; readonly hasVolume: boolean },
+  spell: Spell,
 ): readonly StatusWarning[] {
   const { name, graceMs, network } = platform;
   const warnings = network === "none" ? [describeMissingNetwork(platform)] : [];
@@ -21,7 +23,7 @@ export function findUnsafeSettings(
   if (!hasVolume && !hasBackup)
     warnings.push(
       `${name} discards this replica's disk, so the data ends with the last replica. ` +
-        `Set \`backup\` (D_ENGINE_BACKUP_URL), or put \`dataDir\` on a volume`,
+        `Set ${spell("backup")} (D_ENGINE_BACKUP_URL), or put ${spell("dataDir")} on a volume`,
     );
   return warnings.map((warning) => createWarning("unsafeSetting", `: ${warning}`));
 }

@@ -225,9 +225,16 @@ class ClusterDiscovery {
       case "retry":
         return;
       case "wait":
-        throw new Wait(describeWait(action.reason, observed, { ledgerUrl: ledger.url, backupUrl: host.backup?.bucket.url }));
+        throw new Wait(
+          describeWait(
+            action.reason,
+            observed,
+            { ledgerUrl: ledger.url, backupUrl: host.backup?.bucket.url },
+            this.#context.spell,
+          ),
+        );
       case "fail":
-        throw foreignDirectoryError(action.reason, observed, ledger.url);
+        throw foreignDirectoryError(action.reason, observed, ledger.url, this.#context.spell);
       case "open":
         return this.#starter.start(newest, identity);
       case "prepare":

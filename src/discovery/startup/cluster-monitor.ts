@@ -202,7 +202,7 @@ export class ClusterMonitor {
     if (phase !== "vanished") watched.advice = undefined;
     else if (clock.now() >= (watched.advice?.expiresAt ?? 0)) {
       const predecessor = await this.#context.loadPredecessorReader(ledger);
-      const text = describeVanished(generation.clusterId, await predecessor.describeLoss(generation));
+      const text = describeVanished(generation.clusterId, await predecessor.describeLoss(generation), this.#context.spell);
       watched.advice = { text, expiresAt: clock.now() + DISCOVERY_LOG_INTERVAL_MS };
     }
   }

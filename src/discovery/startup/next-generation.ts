@@ -94,18 +94,19 @@ export class NextGeneration {
   }
 
   async #readStartingState(newest: Generation, { restoreToMs, sealedState }: PrepareOptions): Promise<StartingState> {
-    const { discovery, backup } = this.#context.host;
+    const { spell, host } = this.#context;
+    const { discovery, backup } = host;
     const { clusterId, sealedIndex } = newest;
     const predecessor = await this.#context.loadPredecessorReader(this.#ledger, this.#monitor.epoch);
     if (sealedIndex === undefined && this.#monitor.isResumable && restoreToMs === undefined) {
       const reading = predecessor.readResumed(newest).catch((error: unknown) => {
         if (failedEntryOf(error) === undefined) throw error;
-        if (clusterId !== discovery.abandonCluster) throw new Wait(describeFailedEntry(clusterId, messageOf(error)));
+        if (clusterId !== discovery.abandonCluster) throw new Wait(describeFailedEntry(clusterId, messageOf(error), spell));
         return undefined;
       });
       const state = await waitOnFailure(reading);
       if (state !== undefined) return state;
-      if (clusterId !== discovery.abandonCluster) throw new Wait(describeIncompleteTail(clusterId, backup?.bucket.url));
+      if (clusterId !== discovery.abandonCluster) throw new Wait(describeIncompleteTail(clusterId, backup?.bucket.url, spell));
     } else if (sealedIndex === undefined) {
       if (this.#monitor.fencedMs(newest) < FENCE_COPY_WAIT_MS && (await waitOnFailure(predecessor.isCopyPending(newest))))
         throw new Wait(`a survivor of cluster ${clusterId} is uploading the most recent copy`);
@@ -118,7 +119,7 @@ export class NextGeneration {
       }
       if (clusterId !== discovery.abandonCluster) {
         const loss = await waitOnFailure(predecessor.describeLoss(newest));
-        throw new Wait(describeIncompleteBackup(clusterId, backup?.bucket.url, loss));
+        throw new Wait(describeIncompleteBackup(clusterId, backup?.bucket.url, loss, spell));
       }
     }
     return waitOnFailure(predecessor.readAbandoned(newest, restoreToMs));

@@ -23,6 +23,7 @@ import { watchRegions } from "../ledger/region-watch.ts";
 import { findUnsafeSettings } from "../platform/unsafe-settings.ts";
 import { prepareBucket } from "../../backup/buckets/bucket-source.ts";
 import type { StoreSource } from "../../client/backup-access.ts";
+import { spellerOf } from "../../errors.ts";
 
 /** Resolves with the node of a ready replica. */
 export function openReplica(resolved: ResolvedOptions, open: DiscoveryHost["open"]): Promise<RunningNode> {
@@ -34,7 +35,7 @@ function withHostingPlatform({ node, backup, discovery, settings }: ResolvedOpti
   // The cluster never depends on a learner.
   if (platform === undefined || node.staysLearner) return node;
   const hasVolume = isOnVolume(node.directory!);
-  const unsafeSettings = findUnsafeSettings(platform, { hasBackup: backup !== undefined, hasVolume });
+  const unsafeSettings = findUnsafeSettings(platform, { hasBackup: backup !== undefined, hasVolume }, spellerOf(node));
   for (const { message } of unsafeSettings) logOrWarn(settings.log, { level: "warn", message, fields: {} }, message);
   return { ...node, release: platform.release || undefined, unsafeSettings };
 }

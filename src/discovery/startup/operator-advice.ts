@@ -1,29 +1,32 @@
 /** The messages that say why a starting replica waits or fails because of the ledger, and what an operator can do about it. */
-import { EngineError } from "../../errors.ts";
+import { EngineError, type Spell } from "../../errors.ts";
 import { OWN_PREFIX_ADVICE, POSSIBLE_COPY_ADVICE } from "../../protocol/ledger-messages.ts";
 import { LEADER_SILENCE_MS } from "../limits.ts";
 import { expectedCluster, type FailureReason, type Observations, type WaitReason } from "./next-action.ts";
-
-const RESTORE_OPTION = "restoreTo (D_ENGINE_RESTORE_TO)";
 
 interface BucketUrls {
   readonly ledgerUrl: string;
   readonly backupUrl: string | undefined;
 }
 
-export function describeWait(reason: WaitReason, observed: Observations, { ledgerUrl, backupUrl }: BucketUrls): string {
+export function describeWait(
+  reason: WaitReason,
+  observed: Observations,
+  { ledgerUrl, backupUrl }: BucketUrls,
+  spell: Spell,
+): string {
   const clusterId = observed.newest?.clusterId ?? "";
   switch (reason) {
     case "supersededWithoutLeader":
-      return describeSuperseded(observed, clusterId);
+      return describeSuperseded(observed, clusterId, spell);
     case "otherLedger":
-      return describeOtherLedger(observed, ledgerUrl);
+      return describeOtherLedger(observed, ledgerUrl, spell);
     case "nothingToRestore":
-      return `${ledgerUrl} has no cluster to restore. Check the URL, or remove ${RESTORE_OPTION}`;
+      return `${ledgerUrl} has no cluster to restore. Check the URL, or remove ${restoreOption(spell)}`;
     case "runningBeforeRestore":
       return (
-        `${RESTORE_OPTION} waits until cluster ${clusterId} has stopped. Stop its replicas. ` +
-        `If they were killed, also set ${abandonOption(clusterId)}, which takes 40 seconds`
+        `${restoreOption(spell)} waits until cluster ${clusterId} has stopped. Stop its replicas. ` +
+        `If they were killed, also set ${abandonOption(clusterId, spell)}, which takes 40 seconds`
       );
     case "fenced":
       return (
@@ -37,9 +40,10 @@ export function describeWait(reason: WaitReason, observed: Observations, { ledge
       );
     case "leasedElsewhere":
       return (
-        `${ledgerUrl} has failed over, or was restored or copied. Cluster ${clusterId} uses ifQuorumLost: "recover", ` +
+        `${ledgerUrl} has failed over, or was restored or copied. ` +
+        `Cluster ${clusterId} uses ${spell("ifQuorumLost", "recover")}, ` +
         `so a replica that still reaches the old primary could replace it there. Once that server accepts no writes, ` +
-        `start one replica with ${abandonOption(clusterId)}. It continues from the most recent copy`
+        `start one replica with ${abandonOption(clusterId, spell)}. It continues from the most recent copy`
       );
     case "sealedWithoutBackup":
       return `cluster ${clusterId} was sealed, but this replica has no backup settings`;
@@ -50,20 +54,21 @@ export function describeWait(reason: WaitReason, observed: Observations, { ledge
   }
 }
 
-function describeSuperseded({ identity, phase, hasBackup }: Observations, clusterId: string): string {
+function describeSuperseded({ identity, phase, hasBackup }: Observations, clusterId: string, spell: Spell): string {
   const status = `${identity?.superseded}. Looking for the leader of cluster ${clusterId}`;
   if (phase !== "vanished") return status;
   // The backup has more than an outdated copy.
   const recover = hasBackup ? "" : "run `d-engine recover --from-survivor` on this directory, and ";
-  return `${status}. If its other replicas are gone for good, ${recover}start this one once with ${abandonOption(clusterId)}`;
+  const abandon = abandonOption(clusterId, spell);
+  return `${status}. If its other replicas are gone for good, ${recover}start this one once with ${abandon}`;
 }
 
-function describeOtherLedger(observed: Observations, ledgerUrl: string): string {
+function describeOtherLedger(observed: Observations, ledgerUrl: string, spell: Spell): string {
   const expected = expectedCluster(observed) ?? "";
   const remedy =
     observed.newest === undefined
-      ? `If its contents are lost for good, start one replica once with ${abandonOption(expected)}`
-      : `To give up this directory's data and join cluster ${observed.newest.clusterId}, set ${abandonOption(expected)}`;
+      ? `If its contents are lost for good, start one replica once with ${abandonOption(expected, spell)}`
+      : `To give up this directory's data and join cluster ${observed.newest.clusterId}, set ${abandonOption(expected, spell)}`;
   return (
     `the data directory was used with a bucket that recorded cluster ${expected}, but ${ledgerUrl} has no record of it. ` +
     `Check that this is the right bucket, and that it is mounted. ${remedy}`
@@ -71,49 +76,54 @@ function describeOtherLedger(observed: Observations, ledgerUrl: string): string 
 }
 
 /** Returns the error for a directory whose cluster the ledger cannot adopt. */
-export function foreignDirectoryError(reason: FailureReason, { identity, newest }: Observations, ledgerUrl: string): EngineError {
+export function foreignDirectoryError(
+  reason: FailureReason,
+  { identity, newest }: Observations,
+  ledgerUrl: string,
+  spell: Spell,
+): EngineError {
   const found = identity?.clusterId ?? "";
   const supported = newest?.clusterId ?? "";
   const message =
     reason === "unformedCluster"
-      ? "the data directory was created for a `bootstrap` list, and its cluster has not formed yet: " +
-        "start it without `discovery` first"
+      ? `the data directory was created for a ${spell("bootstrap")} list, and its cluster has not formed yet: ` +
+        `start it without ${spell("discovery")} first`
       : `the data directory belongs to cluster ${found}, but ${ledgerUrl} belongs to cluster ${supported}. ` +
         "To replace that cluster with this directory, as after a restore, " +
-        `stop its replicas and set ${abandonOption(supported)}. ` +
-        `To restore a time without a directory, set ${RESTORE_OPTION} on empty replicas. ` +
+        `stop its replicas and set ${abandonOption(supported, spell)}. ` +
+        `To restore a time without a directory, set ${restoreOption(spell)} on empty replicas. ` +
         "To give up this directory's data and join, empty it";
   return new EngineError("INCOMPATIBLE", message, { resource: "cluster", found, supported });
 }
 
 /** `loss` names the writes that abandoning the cluster would lose. */
-export function describeIncompleteBackup(clusterId: string, backupUrl: string | undefined, loss: string): string {
+export function describeIncompleteBackup(clusterId: string, backupUrl: string | undefined, loss: string, spell: Spell): string {
   const problem = backupUrl === undefined ? "this replica has no backup settings" : `${backupUrl} lacks its last writes`;
   return (
     `cluster ${clusterId} was sealed, but ${problem}. Fix that, start a replica with the data directory of its last member, ` +
-    `or set ${abandonOption(clusterId)}, which loses ${loss}`
+    `or set ${abandonOption(clusterId, spell)}, which loses ${loss}`
   );
 }
 
-export function describeFailedEntry(clusterId: string, failure: string): string {
-  return `${failure}. To continue from that state without a restore, set ${abandonOption(clusterId)}`;
+export function describeFailedEntry(clusterId: string, failure: string, spell: Spell): string {
+  return `${failure}. To continue from that state without a restore, set ${abandonOption(clusterId, spell)}`;
 }
 
-export function describeIncompleteTail(clusterId: string, backupUrl: string | undefined): string {
+export function describeIncompleteTail(clusterId: string, backupUrl: string | undefined, spell: Spell): string {
   const problem =
     backupUrl === undefined
       ? "this replica has no backup settings"
-      : `${backupUrl} lacks some of them, or they are damaged or were written with another encryptionKey`;
+      : `${backupUrl} lacks some of them, or they are damaged or were written with another encryption key`;
   return (
     `cluster ${clusterId} backed up all of its writes, but ${problem}. ` +
-    `Give this replica the cluster's backup settings, or set ${abandonOption(clusterId)} to continue without them`
+    `Give this replica the cluster's backup settings, or set ${abandonOption(clusterId, spell)} to continue without them`
   );
 }
 
-export function describeVanished(clusterId: string, loss: string): string {
+export function describeVanished(clusterId: string, loss: string, spell: Spell): string {
   return (
     `cluster ${clusterId} was not sealed and has no reachable leader, but may only be partitioned. ` +
-    `If its replicas are gone for good, start one with ${abandonOption(clusterId)}. That loses ${loss}`
+    `If its replicas are gone for good, start one with ${abandonOption(clusterId, spell)}. That loses ${loss}`
   );
 }
 
@@ -161,6 +171,10 @@ export function describeLonePrefix(ledgerUrl: string | undefined, backupUrl: str
   return describe(backupUrl, "backup", ledgerUrl) ?? describe(ledgerUrl, "discovery", backupUrl);
 }
 
-function abandonOption(clusterId: string): string {
-  return `abandonCluster: "${clusterId}" (D_ENGINE_ABANDON_CLUSTER)`;
+function abandonOption(clusterId: string, spell: Spell): string {
+  return `${spell("abandonCluster", clusterId)} (D_ENGINE_ABANDON_CLUSTER)`;
+}
+
+function restoreOption(spell: Spell): string {
+  return `${spell("restoreTo")} (D_ENGINE_RESTORE_TO)`;
 }

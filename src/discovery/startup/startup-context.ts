@@ -1,7 +1,7 @@
 /** What the parts of a replica's startup share. Time, randomness and I/O come from the host, which a test can simulate. */
 import { throwIfCallAborted } from "../../client/calls/client-context.ts";
 import type { RunningNode } from "../../member/running-node.ts";
-import { EngineError } from "../../errors.ts";
+import { EngineError, spellerOf, type Spell } from "../../errors.ts";
 import { isDialOnly, type NodeOptions } from "../../node/context/node-options.ts";
 import type { Ledger } from "../ledger/ledger.ts";
 import { StoreVerifier } from "../ledger/store-verifier.ts";
@@ -25,6 +25,7 @@ export interface DiscoveryHost extends WaitReporterHost, Pick<PredecessorReaderO
 
 export class StartupContext {
   readonly host: DiscoveryHost;
+  readonly spell: Spell;
   readonly waits: WaitReporter;
   readonly directory: ReplicaDirectory;
   /** Undefined without a ledger. */
@@ -39,6 +40,7 @@ export class StartupContext {
   constructor(host: DiscoveryHost) {
     const { node, discovery, disk, ledger } = host;
     this.host = host;
+    this.spell = spellerOf(node);
     this.waits = new WaitReporter(
       host,
       describeBootstrap(discovery, disk.path),

@@ -3,7 +3,7 @@
  * cause becomes a warning only if it lasts, so a routine start prints none.
  */
 import type { LogRecord } from "../../client/settings.ts";
-import { EngineError } from "../../errors.ts";
+import { EngineError, spellerOf } from "../../errors.ts";
 import { isSameListener } from "../../host/network/address.ts";
 import { onAbort } from "../../host/async/cancellation.ts";
 import type { Clock, Timer } from "../../host/time/clock.ts";
@@ -30,7 +30,6 @@ const DISCOVERY_SILENCE_MS_MAX = 10_000;
 const DISCOVERY_CAUSE_MS_MIN = 1_500;
 /** Maximum number of causes that it remembers, so as not to repeat them. */
 const DISCOVERY_CAUSES_MAX = 32;
-const MISSING_KEY_ADVICE = "This replica has no join key; if the others have one, set it (peer.joinKey, D_ENGINE_PEER_JOIN_KEY)";
 /** An empty replica that finds only a backup records that cluster under its own address, since no member has published one. */
 const ADOPTION_ADVICE = "If that cluster ran without discovery, start a replica on its data directory with these settings";
 
@@ -255,7 +254,9 @@ export class WaitReporter {
     const details = problems.length === 0 ? "" : ` (${problems.join("; ")})`;
     // A listener that requires TLS closes a plaintext connection without a reason.
     const mayLackKey = node.peer!.tls === undefined && !isOwn && status.peerProblemCodes?.includes("closed") === true;
-    const advice = mayLackKey ? `${MISSING_KEY_ADVICE}. ${this.#networkAdvice}` : this.#networkAdvice;
+    const spell = spellerOf(node);
+    const keyAdvice = `if the others have one, set it (${spell("peer.joinKey")}, D_ENGINE_PEER_JOIN_KEY)`;
+    const advice = mayLackKey ? `This replica has no join key; ${keyAdvice}. ${this.#networkAdvice}` : this.#networkAdvice;
     if (cluster === undefined && !hasJoined)
       return { key: "bootstrap", reason: (details && `${advice}${details}. So far, `) + this.#bootstrapAdvice };
     if (cluster?.advice !== undefined) return { key: "vanished", reason: cluster.advice, minMs: 0 };
@@ -266,7 +267,7 @@ export class WaitReporter {
       const reason =
         `${name} is running with a quorum, and this replica reaches it, ` +
         `but its leader does not reach this replica at ${own}. ${advice}. ` +
-        `If nothing can connect to this replica, set peer.listen: false`;
+        `If nothing can connect to this replica, set ${spell("peer.listen", false)}`;
       return { key: "inbound", reason, isRoutine: true };
     }
     if (!hasJoined && problems.length === 0)
@@ -292,9 +293,10 @@ export class WaitReporter {
 
   get #networkAdvice(): string {
     const { platform } = this.#host.discovery;
+    const advertise = spellerOf(this.#host.node)("peer.advertise");
     return platform?.network === "none"
       ? describeMissingNetwork(platform)
-      : "Check that the replicas can reach each other's peer addresses, and set peer.advertise if those are wrong";
+      : `Check that the replicas can reach each other's peer addresses, and set ${advertise} if those are wrong`;
   }
 }
 

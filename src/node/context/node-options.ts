@@ -1,5 +1,5 @@
 /** Node options: validated, with defaults applied, and plain data that can be sent to another thread. */
-import type { WireError } from "../../errors.ts";
+import { type WireError, type OptionNames } from "../../errors.ts";
 import type { Consistency } from "../../protocol/messages.ts";
 import type { BackendSetting } from "../../storage/storage.ts";
 import type { PeerSecurity } from "../../transport/peer-tls.ts";
@@ -49,6 +49,8 @@ export interface NodeOptions extends RetentionPolicy {
   readonly release?: string | undefined;
   /** The platform's settings under which a routine stop loses the cluster. */
   readonly unsafeSettings?: readonly StatusWarning[] | undefined;
+  /** How messages spell options, if not as the API does. */
+  readonly optionNames?: OptionNames | undefined;
   /** Whether a joining node takes only a vacant vote until it has served its probation. */
   readonly defersVote?: boolean | undefined;
   /** Whether a joining node remains a learner instead of becoming a voter. */

@@ -147,11 +147,16 @@ function resolveOidc(options: OidcOptions): ResolvedOidcOptions {
   checkFlag(allowRoot, "auth.oidc.allowRoot");
   checkFlag(allowHttp, "auth.oidc.allowHttp");
   if (jwksFile !== undefined && (jwksUrl ?? bearerTokenFile) !== undefined)
-    throw invalidArgument("auth.oidc.jwksFile", "cannot be combined with auth.oidc.jwksUrl or auth.oidc.bearerTokenFile");
+    throw invalidArgument(
+      "auth.oidc.jwksFile",
+      (spell) => `cannot be combined with ${spell("auth.oidc.jwksUrl")} or ${spell("auth.oidc.bearerTokenFile")}`,
+    );
   if (jwksFile === undefined && !isSafeUrl(jwksUrl ?? issuer, allowHttp))
     throw invalidArgument(
       jwksUrl === undefined ? "auth.oidc.issuer" : "auth.oidc.jwksUrl",
-      "must be an https URL, or an http URL of a loopback address; on a trusted network, set auth.oidc.allowHttp to permit http",
+      (spell) =>
+        "must be an https URL, or an http URL of a loopback address; " +
+        `on a trusted network, set ${spell("auth.oidc.allowHttp")} to permit http`,
     );
   for (const [name, file] of Object.entries({ jwksFile, bearerTokenFile })) if (file !== undefined) checkReadable(file, name);
   return {

@@ -128,7 +128,7 @@ test("mismatched or weak keys are rejected at startup", () => {
   const rejected: readonly (readonly [object, RegExp])[] = [
     [{ algorithm: "none", privateKey: pem(EC.privateKey) }, /must be one of/],
     [{ privateKey: pem(EC.privateKey) }, /must be one of/],
-    [{ algorithm: "ES256" }, /privateKey or publicKey is required/],
+    [{ algorithm: "ES256" }, /privateKey or .*publicKey is required/],
     [{ algorithm: "ES384", privateKey: pem(EC.privateKey) }, /secp384r1, got prime256v1/],
     [{ algorithm: "RS256", privateKey: pem(generateKeyPairSync("rsa", { modulusLength: 1024 }).privateKey) }, /2048 bits/],
     [{ algorithm: "HS256", privateKey: bytes("short") }, /at least 32 bytes/],

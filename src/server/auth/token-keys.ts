@@ -120,7 +120,8 @@ function parseKeys({ algorithm, privateKey, publicKey }: KeySource): { signing: 
   const signing = privateKey && parseKey(algorithm, "privateKey", () => createPrivateKey(Buffer.from(privateKey.bytes)));
   const derivedPublicKey = signing && createPublicKey(signing);
   if (publicKey === undefined) {
-    if (derivedPublicKey === undefined) throw invalidArgument(OPTION, "privateKey or publicKey is required");
+    if (derivedPublicKey === undefined)
+      throw invalidArgument(OPTION, (spell) => `${spell(`${OPTION}.privateKey`)} or ${spell(`${OPTION}.publicKey`)} is required`);
     return { signing, accepted: [derivedPublicKey] };
   }
   const text = Buffer.from(publicKey.bytes).toString("latin1");

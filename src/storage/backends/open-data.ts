@@ -84,7 +84,7 @@ async function loadRecorded({ backends, directory }: OpenDataOptions, { name, se
     return { ...backend, name };
   } catch (error) {
     const reason = EngineError.is(error, "INVALID_ARGUMENT") ? error.details.reason : messageOf(error);
-    const advice = `. Make that module available. If it has moved, set \`recordStore\` to it, and let it export name = "${name}"`;
+    const advice = `. Make that module available. If it has moved, make it the record store, and let it export name = "${name}"`;
     throw unavailableBackendError(directory, name, setting === "sqlite" ? reason : reason + advice);
   }
 }
@@ -135,6 +135,6 @@ function failedMoveError(error: EngineError, { from, to }: Pick<MoveProgress, "f
   const remedy = error.code === "NO_SPACE" ? "Free enough space for a second copy" : "Fix the cause";
   const message =
     `failed to move the data from record store ${from} to ${to}: ${error.message}. ` +
-    `The data is intact. ${remedy} and start again, or change \`recordStore\` back`;
+    `The data is intact. ${remedy} and start again, or go back to ${from}`;
   return new EngineError(error.code, message, error.details, { cause: error });
 }

@@ -23,7 +23,7 @@ export function withRc4ModuleStore<Data extends MemberData>(
   if (typeof module?.setting !== "object") {
     const message =
       `d-engine 1.0.0-rc.4 wrote the data in ${options.directory} with a record store module, and it is intact. ` +
-      "Open the member once with `recordStore` set to that module, which migrates it";
+      "Open the member once with that module as its record store, which migrates it";
     throw incompatibleError(message, "record store", "a module", module?.name ?? "none");
   }
   const openStore = async (path: string): Promise<RecordStore> => addChecksums(await module.open!(path));

@@ -7,7 +7,9 @@ import { CACHES_PREFIX, EVICTION_WARNING_INTERVAL_MS } from "../limits.ts";
 const ENTRY_AGE_MS_MAX = 60_000;
 /** At most this many caches are named per interval. */
 const WARNED_CACHES_MAX = 20;
-const ADVICE = "store what must last with put() and ttlMs, which is never evicted, or raise limits.maxDataBytes";
+const ADVICE =
+  "store what must last with put() and ttlMs, which is never evicted, " +
+  "or raise limits.maxDataBytes (D_ENGINE_LIMITS_MAX_DATA_BYTES)";
 
 export class EvictionLog {
   readonly #context: LookupContext;

@@ -16,7 +16,8 @@ const SKIP_ADVICE = {
   missed: "the cluster was unavailable at that time, or its leader cannot evaluate the cron expression or time zone",
 };
 const EVICTION_ADVICE =
-  "raise limits.maxDataBytes, or keep fewer jobs with removeOnComplete and removeOnFail, or keepCompleted and keepFailed";
+  "raise limits.maxDataBytes (D_ENGINE_LIMITS_MAX_DATA_BYTES), " +
+  "or keep fewer jobs with removeOnComplete and removeOnFail, or keepCompleted and keepFailed";
 /** The doctor reports the evictions of this many queues, for as long as it takes to return from a weekend. */
 const DOCTOR_QUEUES_MAX = 20;
 const EVICTION_REPORTED_MS = 3 * 86_400_000;

@@ -4,6 +4,7 @@ import type { Identity, NodeContext } from "../../context/node-context.ts";
 import type { PeerListener } from "../../context/node-options.ts";
 import { toAdvertised } from "../identity/member-recovery.ts";
 import type { MemberChanges } from "./member-changes.ts";
+import { spellerOf } from "../../../errors.ts";
 
 /** Announces this member's peer address if it has changed. Calls `save` with the updated identity once the others know it. */
 export function announcePeerAddress(
@@ -32,7 +33,7 @@ export function announcePeerAddress(
 }
 
 /** Warns if the configured address belonged to this machine last time but no longer does. */
-function warnIfMoved({ identity: { advertised, name }, environment, log }: NodeContext, peer: PeerListener): void {
+function warnIfMoved({ identity: { advertised, name }, environment, log, options }: NodeContext, peer: PeerListener): void {
   if (peer.advertise !== advertised?.address || !advertised.isLocal || toAdvertised(peer, environment).isLocal) return;
   /**
    * @message this member's advertised peer address no longer belongs to this machine
@@ -41,7 +42,7 @@ function warnIfMoved({ identity: { advertised, name }, environment, log }: NodeC
    */
   const message =
     "this member's advertised peer address no longer belongs to this machine: " +
-    "set peer.advertise to the new address, and the member will announce it";
+    `set ${spellerOf(options)("peer.advertise")} to the new address, and the member will announce it`;
   const localAddresses = environment.machineAddresses?.().join(", ") ?? "";
   log("warn", message, { name, peerAddress: peer.advertise, localAddresses });
 }

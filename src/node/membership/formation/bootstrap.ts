@@ -91,7 +91,7 @@ export interface ClusterBootstrapOptions {
   onFailed(error: EngineError): void;
 }
 
-const OTHER_TOKEN = "a different bootstrapToken";
+const OTHER_TOKEN = "a different bootstrap token";
 
 /** Describes the cluster that a member is waiting for. */
 function describeCluster({ bootstrap, restored }: Identity): string {

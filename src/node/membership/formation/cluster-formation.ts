@@ -4,7 +4,7 @@
  */
 import { assert } from "../../../core/assert.ts";
 import type { RecoveredLog } from "../../../core/raft/ready.ts";
-import { fromWire, asEngineError, incompatibleError } from "../../../errors.ts";
+import { fromWire, asEngineError, incompatibleError, spellerOf } from "../../../errors.ts";
 import type { Identity, NodeContext } from "../../context/node-context.ts";
 import type { NodeComponent } from "../../context/node-component.ts";
 import { decodeBootstrapRequest, encodeBootstrapResponse } from "../../frames/bootstrap-frames.ts";
@@ -77,7 +77,8 @@ export class ClusterFormation implements NodeComponent {
     if (this.#context.options.peer === undefined || this.#context.options.bootstrap !== undefined)
       return this.#options.logger.onBootstrapped();
     const { name, clusterId: cluster } = this.#context.identity;
-    const message = "bootstrapped a single-node cluster, because `peer` was set without `bootstrap`";
+    const spell = spellerOf(this.#context.options);
+    const message = `bootstrapped a single-node cluster, because ${spell("peer")} was set without ${spell("bootstrap")}`;
     this.#context.log("warn", message, { name, cluster });
   }
 
@@ -135,11 +136,12 @@ export class ClusterFormation implements NodeComponent {
   #onLostDisk(reason: string): void {
     const { incarnation, restored } = this.#context.identity;
     if (this.#context.options.replacesLostDisk && restored === undefined) return this.#rejoin();
+    const replace = spellerOf(this.#context.options)("ifWiped", "replace");
     const advice =
       restored === undefined
         ? `Voting with an empty disk could lose acknowledged writes. ` +
-          `Restore the old data directory, or set ifWiped: "replace" to rejoin with an empty one`
-        : `The backup was restored for a cluster that has already started. Use an empty directory, and set ifWiped: "replace"`;
+          `Restore the old data directory, or set ${replace} to rejoin with an empty one`
+        : `The backup was restored for a cluster that has already started. Use an empty directory, and set ${replace}`;
     const message = `a majority of members rejected this member: ${reason}. ${advice}`;
     this.#context.fail(incompatibleError(message, "incarnation", incarnation, "the incarnation that the cluster has recorded"));
   }

@@ -43,6 +43,7 @@ import {
 } from "../../frames/join-frames.ts";
 import { isConfigurationSettled } from "../voters.ts";
 import type { MembershipPolicy } from "../discovery/membership-policy.ts";
+import { spellerOf } from "../../../errors.ts";
 
 /**
  * The leader drops a join request that is not repeated within this time, and reserves a new
@@ -179,7 +180,8 @@ export class JoinRequests implements PolledComponent {
     if (irreplaceable !== undefined)
       return `member ${irreplaceable.name} already exists, and only one of the two listens; choose another name`;
     if (conflicting !== undefined) {
-      const advice = conflicting.name === record.name ? '; if its disk is lost, set ifWiped: "replace"' : "";
+      const replace = spellerOf(this.#context.options)("ifWiped", "replace");
+      const advice = conflicting.name === record.name ? `; if its disk is lost, set ${replace}` : "";
       return `member ${conflicting.name} already exists at ${conflicting.peerAddress || "no address"}${advice}`;
     }
     return unstarted === undefined && members.length >= MEMBERS_MAX ? `too many members (limit ${MEMBERS_MAX})` : undefined;

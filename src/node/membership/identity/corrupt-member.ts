@@ -10,7 +10,7 @@
  * If the others have no quorum, the member stays at step 1, and an operator can still repair the files.
  */
 import { HOT_COPY_ADVICE } from "../../../storage/storage-errors.ts";
-import { EngineError } from "../../../errors.ts";
+import { EngineError, spellerOf, type Spell } from "../../../errors.ts";
 import type { Environment } from "../../context/environment.ts";
 import type { Identity } from "../../context/node-context.ts";
 import type { NodeOptions } from "../../context/node-options.ts";
@@ -53,8 +53,11 @@ export function withRepairAdvice(error: unknown, options: NodeOptions): unknown 
   const { unsafeNoFsync, peer } = options;
   // An unfinished restore has its own advice.
   if (!EngineError.is(error, "CORRUPT") || error.details.expected === RESTORED_LOG) return error;
-  const cause = unsafeNoFsync ? " The directory was written with unsafeNoFsync, so a power failure can cause this." : "";
-  const advice = peer === undefined ? "Restore a backup into an empty directory" : describeRecoveryFromPeers(options);
+  const spell = spellerOf(options);
+  const cause = unsafeNoFsync
+    ? ` The directory was written with ${spell("unsafeNoFsync")}, so a power failure can cause this.`
+    : "";
+  const advice = peer === undefined ? "Restore a backup into an empty directory" : describeRecoveryFromPeers(options, spell);
   const { details, mayHaveApplied } = error;
   return new EngineError("CORRUPT", `${error.message}.${cause} ${advice}. ${HOT_COPY_ADVICE}`, details, {
     mayHaveApplied,
@@ -62,10 +65,10 @@ export function withRepairAdvice(error: unknown, options: NodeOptions): unknown 
   });
 }
 
-function describeRecoveryFromPeers({ replacesLostDisk }: NodeOptions): string {
+function describeRecoveryFromPeers({ replacesLostDisk }: NodeOptions, spell: Spell): string {
   return replacesLostDisk
-    ? "To recover from other members, set this member's `name` and list their addresses in `join`. " +
+    ? `To recover from other members, set this member's ${spell("name")} and list their addresses in ${spell("join")}. ` +
         "If there are none, restore a backup into an empty directory"
-    : 'To recover from the other members, start with ifWiped: "replace". ' +
+    : `To recover from the other members, start with ${spell("ifWiped", "replace")}. ` +
         "If their quorum is permanently lost, run `d-engine recover` on an intact member, or restore a backup";
 }

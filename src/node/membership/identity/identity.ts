@@ -8,7 +8,7 @@ import { isDialOnly, type NodeOptions } from "../../context/node-options.ts";
 import type { Identity } from "../../context/node-context.ts";
 import { MEMBER_NAME_LENGTH_MAX } from "../../../core/limits.ts";
 import type { MemberId, MemberRecord } from "../../../core/raft/configuration.ts";
-import { incompatibleError } from "../../../errors.ts";
+import { incompatibleError, spellerOf, type Spell } from "../../../errors.ts";
 import { isSameListener } from "../../../host/network/address.ts";
 import { randomId, type Random } from "../../../host/random.ts";
 import { checkFeatureLevel } from "../../../storage/storage-errors.ts";
@@ -78,6 +78,7 @@ export function checkIdentity(
     readonly bootstrap: Readonly<Record<string, string>> | undefined;
     /** Member names according to the log, for an active member. */
     readonly members?: readonly string[] | undefined;
+    readonly optionNames?: NodeOptions["optionNames"];
   },
 ): void {
   if (options.name !== undefined && ![options.name, uniqueName(options.name, identity.memberId)].includes(identity.name)) {
@@ -96,14 +97,20 @@ export function checkIdentity(
   // cluster that this directory will never be part of.
   if (options.members?.some((name) => name !== identity.name && Object.hasOwn(configured, name)) === true) return;
   const found = stored === undefined ? "none" : formatBootstrapList(stored);
-  throw incompatibleError(describeListMismatch(identity), "bootstrap list", found, formatBootstrapList(configured));
+  throw incompatibleError(
+    describeListMismatch(identity, spellerOf(options)),
+    "bootstrap list",
+    found,
+    formatBootstrapList(configured),
+  );
 }
 
-function describeListMismatch({ bootstrap, phase }: Identity): string {
+function describeListMismatch({ bootstrap, phase }: Identity, spell: Spell): string {
   if (bootstrap === undefined)
     return (
-      "the data directory contains a single-node cluster; a `bootstrap` list cannot change its membership. " +
-      "To keep its data, omit the list and let the others `join`. To be one of the listed members, use an empty directory"
+      `the data directory contains a single-node cluster; a ${spell("bootstrap")} list cannot change its membership. ` +
+      `To keep its data, omit the list and give the others ${spell("join")}. ` +
+      "To be one of the listed members, use an empty directory"
     );
   if (phase === "bootstrapping")
     return (
@@ -111,7 +118,7 @@ function describeListMismatch({ bootstrap, phase }: Identity): string {
       "to start without the other members, empty the directory"
     );
   return (
-    "the data directory belongs to a different cluster: its stored bootstrap list differs from `bootstrap`; " +
+    `the data directory belongs to a different cluster: its stored bootstrap list differs from ${spell("bootstrap")}; ` +
     "open it with its own list or none, or choose another directory"
   );
 }
@@ -127,7 +134,7 @@ export function checkJoinTarget(identity: Identity, members: readonly string[] |
   const message =
     `the data directory contains a cluster of its own, ${identity.clusterId}, so it cannot join ${others.join(", ")}. ` +
     "To join them, use an empty directory, and keep this one until you have exported its data. " +
-    "To keep this cluster, remove `join`, and let the others join this member";
+    `To keep this cluster, remove ${spellerOf(options)("join")}, and let the others join this member`;
   throw incompatibleError(message, "cluster", `cluster ${identity.clusterId}`, "an empty directory, or one that has joined");
 }
 
@@ -143,7 +150,7 @@ export function checkDialOnly(identity: Identity | undefined, options: NodeOptio
     return;
   const message =
     `the data directory belongs to member ${identity.name}, which listens for peers, but this node only dials: ` +
-    "set peer.listen, or keep that directory and give this node an empty one";
+    `set ${spellerOf(options)("peer.listen")}, or keep that directory and give this node an empty one`;
   throw incompatibleError(message, "member", "one that listens", "one that only dials");
 }
 

@@ -9,7 +9,7 @@ import { decodeClockMark, type ClockMark } from "../../../core/raft/lease-clock.
 import type { Configuration } from "../../../core/raft/configuration.ts";
 import { configurationOf } from "../../../core/raft/membership.ts";
 import type { RecoveredLog } from "../../../core/raft/ready.ts";
-import { EngineError, fromWire, invalidArgument, incompatibleError } from "../../../errors.ts";
+import { EngineError, fromWire, invalidArgument, incompatibleError, spellerOf, type Spell } from "../../../errors.ts";
 import { parseMemberEndpoints } from "../../../host/network/address.ts";
 import type { Random } from "../../../host/random.ts";
 import type { Storage } from "../../../storage/storage.ts";
@@ -50,7 +50,8 @@ export async function recoverMember(
   const keepsStoredAddress = stored.phase === "active" || stored.generation !== undefined || options.peer === undefined;
   const identity = keepsStoredAddress ? stored : { ...stored, advertised: toAdvertised(options.peer, environment) };
   const members = identity.phase === "active" ? log && lastConfiguration(log)?.members.map(({ name }) => name) : undefined;
-  checkIdentity(identity, { name: options.name === "" ? undefined : options.name, bootstrap: options.bootstrap, members });
+  const { bootstrap, optionNames } = options;
+  checkIdentity(identity, { name: options.name || undefined, bootstrap, members, optionNames });
   checkDiscovered(identity, log, options);
   checkJoinTarget(identity, members, options);
   if (identity.phase === "active") {
@@ -113,7 +114,8 @@ function checkDiscovered({ clusterId, phase, generation }: Identity, log: Recove
     const isSealed = log !== undefined && lastConfiguration(log)?.isSealed === true;
     if (!isSealed && (generation === undefined || phase === "active")) return;
     const found = isSealed ? "a sealed cluster, which never serves again" : "a cluster that has not started yet";
-    const message = `the data directory contains ${found}: open it with \`discovery\`, which finds the current cluster`;
+    const spell = spellerOf(options);
+    const message = `the data directory contains ${found}: open it with ${spell("discovery")}, which finds the current cluster`;
     throw incompatibleError(message, "cluster", found, "a running cluster");
   }
   if (clusterId !== "" && clusterId !== (discovered.clusterId ?? clusterId))
@@ -149,16 +151,20 @@ export function withAdvertised(options: NodeOptions, { phase, advertised }: Iden
 }
 
 /** Without this check, a cluster's wiped first node would bootstrap a second cluster alongside it. */
-const NO_JOIN_TARGET =
-  "the data directory is empty, and there is no member to contact. List other members in `join`. " +
-  'To bootstrap a new cluster, start once without ifWiped: "replace", and with `bootstrap`';
+function describeNoJoinTarget(spell: Spell): string {
+  return (
+    `the data directory is empty, and there is no member to contact. List other members in ${spell("join")}. ` +
+    `To bootstrap a new cluster, start once without ${spell("ifWiped", "replace")}, and with ${spell("bootstrap")}`
+  );
+}
 
 async function initializeIdentity(storage: Storage, options: NodeOptions, random: Random): Promise<Identity> {
   const { bootstrap, join, peer, defaultName } = options;
   const name = options.name === "" ? defaultName : options.name;
   let identity = join.length > 0 ? joiningIdentity({ name }, random) : createIdentity({ name, bootstrap }, random);
   if (join.length === 0 && isSingleNodeList(bootstrap)) {
-    if (options.replacesLostDisk && peer !== undefined) throw invalidArgument("ifWiped", NO_JOIN_TARGET);
+    if (options.replacesLostDisk && peer !== undefined)
+      throw invalidArgument("ifWiped", describeNoJoinTarget(spellerOf(options)));
     if (options.bootstrapError !== undefined) throw fromWire(options.bootstrapError);
     const initialBase = createInitialBase([initialRecord(identity, bootstrap?.[name] ?? peer?.advertise ?? "")]);
     identity = { ...identity, phase: "pending", initialBase };
