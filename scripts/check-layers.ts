@@ -1,7 +1,7 @@
 // Checks the structure of src/ (see ARCHITECTURE.md): the imports between layers, features and their roles, the
 // absence of import cycles between files and between directories, that exported names are unique,
 // that defaults and intervals are in a limits.ts, and that comments name only files that exist.
-// Type-only imports count like any other.
+// Type-only and dynamic imports count like any other, and tests and their helpers must be free of cycles too.
 import { readFileSync } from "node:fs";
 import path from "node:path";
 import { ENTRY_POINTS as BUNDLES } from "../rolldown.config.ts";
@@ -185,7 +185,7 @@ for (const source of listFiles("src")) {
     const importer = checkImport(file, target);
     if (importer !== undefined) problems.push(`${source}: ${importer} may not import ${target}`);
     else if (!isTest(file)) addEdge(partGraph, partOf(file), partOf(target));
-    if (!isTest(file)) addEdge(fileGraph, file, target);
+    addEdge(fileGraph, file, target);
   }
   for (const [, comment = ""] of text.matchAll(/^\s*(?:\/?\*+|\/\/)(.*)$/gm)) {
     for (const [, name] of comment.matchAll(/(?<![\w@/.-])((?:[\w-]+\/)*[\w.-]*\w\.ts)\b/g)) {

@@ -4,7 +4,7 @@
  */
 import assert from "node:assert/strict";
 import { until as eventually } from "../../host/test/until.ts";
-import type { Client } from "../client.ts";
+import type { ClientCase } from "./client-case.ts";
 import type { WatchBatch } from "../watch.ts";
 import { channelSuite } from "../../features/channels/test/channel-suite.ts";
 import { counterSuite } from "./counter-suite.ts";
@@ -15,12 +15,6 @@ import { coordinationSuite } from "../../features/test/coordination-suite.ts";
 import { lockSuite } from "../../features/locks/test/lock-suite.ts";
 import { maintenanceSuite } from "./maintenance-suite.ts";
 import { transactionSuite } from "./transaction-suite.ts";
-
-export interface ClientCase {
-  readonly name: string;
-  /** etcd measures lease TTLs in seconds and does not report why a key was deleted. */
-  run(client: Client, server?: "etcd"): Promise<void>;
-}
 
 async function nextBatch(batches: AsyncIterator<WatchBatch>): Promise<WatchBatch> {
   for (;;) {

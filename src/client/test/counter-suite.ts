@@ -1,6 +1,6 @@
 /** Tests the guarantees for counters and for TTLs in transactions, neither of which etcd has. */
 import assert from "node:assert/strict";
-import type { ClientCase } from "./client-suite.ts";
+import type { ClientCase } from "./client-case.ts";
 import { hasErrorCode } from "./error-code.ts";
 
 export const counterSuite: readonly ClientCase[] = [

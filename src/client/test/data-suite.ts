@@ -1,6 +1,6 @@
 /** Data guarantees that hold with every server, including etcd. */
 import assert from "node:assert/strict";
-import type { ClientCase } from "./client-suite.ts";
+import type { ClientCase } from "./client-case.ts";
 import { hasErrorCode } from "./error-code.ts";
 import { collectionSuite } from "../../features/collections/test/collection-suite.ts";
 import { namespaceSuite } from "./namespace-suite.ts";

@@ -3,7 +3,7 @@ import assert from "node:assert/strict";
 import { createHash } from "node:crypto";
 import { join } from "node:path";
 import { Engine } from "../../index.ts";
-import type { ClientCase } from "./client-suite.ts";
+import type { ClientCase } from "./client-case.ts";
 import { temporaryDirectory } from "../../../test/support/temporary-directory.ts";
 
 export const maintenanceSuite: readonly ClientCase[] = [

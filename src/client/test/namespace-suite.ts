@@ -1,6 +1,6 @@
 /** Tests the namespace guarantees. */
 import assert from "node:assert/strict";
-import type { ClientCase } from "./client-suite.ts";
+import type { ClientCase } from "./client-case.ts";
 import { hasErrorCode } from "./error-code.ts";
 
 export const namespaceSuite: readonly ClientCase[] = [

@@ -4,7 +4,7 @@ import { inspect } from "node:util";
 import { EngineError } from "../../errors.ts";
 import type { Client } from "../client.ts";
 import type { PutOptions } from "../kv.ts";
-import type { ClientCase } from "./client-suite.ts";
+import type { ClientCase } from "./client-case.ts";
 import { hasErrorCode } from "./error-code.ts";
 import type { Comparison, Op } from "../transaction.ts";
 

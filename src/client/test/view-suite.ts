@@ -1,6 +1,6 @@
 /** Tests the view guarantees. */
 import assert from "node:assert/strict";
-import type { ClientCase } from "./client-suite.ts";
+import type { ClientCase } from "./client-case.ts";
 import { hasErrorCode } from "./error-code.ts";
 import type { KeyValue } from "../kv.ts";
 

@@ -1,7 +1,7 @@
 /** Semaphores, lock modes and distributions for every client, including one connected to a real etcd. */
 import assert from "node:assert/strict";
 import { until } from "../../host/test/until.ts";
-import type { ClientCase } from "../../client/test/client-suite.ts";
+import type { ClientCase } from "../../client/test/client-case.ts";
 import { waitForQueueLength, whenAborted } from "../../client/test/wait-helpers.ts";
 
 /** A TTL long enough that no lease expires or is renewed during a test. */

@@ -2,7 +2,7 @@
  * The model's sessions. Each keeps every response by sequence number until it is acknowledged or
  * the session ends.
  */
-import type { ModelCommand, ModelResult } from "./model.ts";
+import type { ModelResult } from "./model-commands.ts";
 
 interface ModelSession {
   readonly window: number;
@@ -11,11 +11,6 @@ interface ModelSession {
   acked: number;
   readonly responses: Map<number, ModelResult>;
 }
-
-export type SessionCommand =
-  | { readonly op: "openSession"; readonly window: number; readonly lifeMs: number }
-  /** `nth` indexes all sessions ever opened. */
-  | { readonly op: "closeSession"; readonly nth: number };
 
 /**
  * The session of an entry's commands, the first command's sequence number, and the sequence number
@@ -26,8 +21,6 @@ export interface EntrySession {
   readonly sequence: number;
   readonly acked: number;
 }
-
-export type PlainCommand = Exclude<ModelCommand, SessionCommand>;
 
 /** Returns the session that a command refers to, among those opened before its batch. */
 export function sessionId(opened: readonly string[], nth: number): string {

@@ -5,7 +5,7 @@
  */
 import type { RangeRequest } from "../commands/range-request.ts";
 import type { CompareResult, CompareTarget } from "../commands/txn-command.ts";
-import type { Model, ModelKv } from "./model.ts";
+import type { ModelKv, ModelStore } from "./model-store.ts";
 
 export interface ModelWhere {
   readonly start: string;
@@ -199,7 +199,7 @@ function toPut(
 }
 
 /** Runs or rejects the transaction. */
-export function runTxn(model: Model, txn: ModelTxn, leaseId: string): ModelTxnResult {
+export function runTxn(model: ModelStore, txn: ModelTxn, leaseId: string): ModelTxnResult {
   const reject = (rejection: string, max = 0): ModelTxnResult => ({ rejection, max, succeeded: false, results: [] });
   if (writesTwice(txn)) return reject("duplicateKey");
   const { revision, state } = model;

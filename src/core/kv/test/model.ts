@@ -4,17 +4,10 @@
  * strings.
  */
 import type { KeyInterval } from "../../bytes.ts";
-import { ModelSessions, sessionId, type EntrySession, type SessionCommand } from "./model-sessions.ts";
-import { runTxn, type ModelOpResult, type ModelIncrement, type ModelTxn, freeLeaseId } from "./model-txn.ts";
-
-export interface ModelKv {
-  readonly key: string;
-  readonly value: string;
-  readonly createRevision: number;
-  readonly modRevision: number;
-  readonly version: number;
-  readonly lease: string | undefined;
-}
+import type { ModelCommand, ModelResult } from "./model-commands.ts";
+import type { ModelChange, ModelKv, ModelLease } from "./model-store.ts";
+import { ModelSessions, sessionId, type EntrySession } from "./model-sessions.ts";
+import { runTxn, freeLeaseId } from "./model-txn.ts";
 
 export interface ModelEvent {
   readonly kind: "put" | "delete";
@@ -22,56 +15,6 @@ export interface ModelEvent {
   readonly created: boolean;
   readonly cause: string | undefined;
   readonly prevKv: ModelKv | undefined;
-}
-
-export type ModelCommand =
-  | {
-      readonly op: "put";
-      readonly key: string;
-      readonly value: string;
-      readonly ttlMs?: number;
-      readonly lease?: string;
-      readonly prevKv?: boolean;
-      readonly ignoreLease?: boolean;
-    }
-  | { readonly op: "txn"; readonly txn: ModelTxn }
-  | { readonly op: "compact"; readonly revision: number }
-  | { readonly op: "limitHistory"; readonly maxRevisions: number; readonly maxBytes: number }
-  | { readonly op: "deleteKey"; readonly key: string; readonly prevKv?: boolean }
-  | { readonly op: "deleteRange"; readonly start: string; readonly end: string | undefined; readonly prevKv?: boolean }
-  | {
-      readonly op: "compareAndSwap";
-      readonly key: string;
-      readonly expected: string | undefined;
-      readonly value: string;
-      readonly ttlMs?: number;
-    }
-  | { readonly op: "grant"; readonly lease: string; readonly ttlMs: number }
-  | { readonly op: "renew"; readonly leases: readonly string[] }
-  | { readonly op: "revoke"; readonly lease: string }
-  | ModelIncrement
-  | SessionCommand;
-
-export interface ModelLease {
-  readonly id: string;
-  readonly ttlMs: number;
-  readonly dueMs: number;
-  /** Whether the lease ends with its last key. */
-  readonly isImplicit: boolean;
-}
-
-export interface ModelResult {
-  readonly rejection: string | undefined;
-  readonly revision: number;
-  readonly succeeded: boolean;
-  readonly deleted: number;
-  readonly prevKvs: readonly ModelKv[];
-  /** For an increment: the new value. */
-  readonly counter: number;
-  /** For a renewal: the TTLs, with 0 for a missing lease. */
-  readonly renewed: readonly number[];
-  /** For a transaction: the responses of its operations. */
-  readonly results: readonly ModelOpResult[];
 }
 
 export function bytesOf(text: string): Uint8Array {
@@ -259,9 +202,7 @@ export class Model {
     if (keys.length > 0) this.change(keys.map((key) => ({ key, put: undefined, cause })));
   }
 
-  change(
-    changes: readonly { key: string; put: { value: string; lease: string | undefined } | undefined; cause: string | undefined }[],
-  ): void {
+  change(changes: readonly ModelChange[]): void {
     const revision = this.revision + 1;
     const state = new Map(this.state);
     const events: ModelEvent[] = [];

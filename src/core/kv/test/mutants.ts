@@ -6,7 +6,7 @@ import { SESSION_DUPLICATE, SESSION_APPLY } from "../state/session-table.ts";
 import type { RecordRef, Table } from "../table/table.ts";
 import type { TxnCommand, TxnCommandOp } from "../commands/txn-command.ts";
 import { TxnPlanner } from "../machine/txn-planner.ts";
-import type { ModelCommand } from "./model.ts";
+import type { ModelCommand } from "./model-commands.ts";
 import { SimpleTable } from "./simple-table.ts";
 import type { Action } from "./model-harness.ts";
 import { OP_DELETE_KEY } from "../commands/command-header.ts";

@@ -11,7 +11,8 @@ import { KIND_TXN, packTxn, writeTxn } from "../commands/txn-codec.ts";
 import type { TxnCommand, TxnCommandOp } from "../commands/txn-command.ts";
 import type { ResultReader } from "../results/result.ts";
 import type { ModelOpResult, ModelCompare, ModelIncrement, ModelOp, ModelTxn, ModelWhere } from "./model-txn.ts";
-import { bytesOf, intervalOf, type ModelKv } from "./model.ts";
+import { bytesOf, intervalOf } from "./model.ts";
+import type { ModelKv } from "./model-store.ts";
 
 /** Converts a model transaction to the state machine's form. */
 export function toTxnCommand(txn: ModelTxn): TxnCommand {

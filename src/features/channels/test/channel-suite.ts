@@ -2,7 +2,7 @@
 import assert from "node:assert/strict";
 import { z } from "zod";
 import type { ChannelEvent, Subscription } from "../api.ts";
-import type { ClientCase } from "../../../client/test/client-suite.ts";
+import type { ClientCase } from "../../../client/test/client-case.ts";
 
 /** Returns a function that reads events. It skips gaps, which a client causes when it moves to the leader. */
 function readerOf<T>(subscription: Subscription<T>): (count: number) => Promise<ChannelEvent<T>[]> {

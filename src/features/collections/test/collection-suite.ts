@@ -1,6 +1,6 @@
 /** Tests the collection guarantees with three real schema libraries. */
 import assert from "node:assert/strict";
-import type { ClientCase } from "../../../client/test/client-suite.ts";
+import type { ClientCase } from "../../../client/test/client-case.ts";
 import { hasErrorCode } from "../../../client/test/error-code.ts";
 import { type } from "arktype";
 import * as v from "valibot";

@@ -9,7 +9,7 @@ import {
   keyOf,
   type ModelJob,
 } from "./model-job.ts";
-import type { QueueModel } from "./queue-model.ts";
+import type { ModelQueue } from "./model-queue.ts";
 import { referenceOf } from "./flow-model.ts";
 import { mapKey } from "../../../core/bytes.ts";
 import { type AddCommand, KEY_RULES, type NewJob } from "../commands/job-commands.ts";
@@ -32,9 +32,9 @@ export class AddModel {
   /** One whose window has ended stays until the machine has removed it, because the wall clock may step back. */
   readonly heldKeys: Map<string, HeldKey> = new Map();
   lastNumber = 0;
-  readonly #queue: QueueModel;
+  readonly #queue: ModelQueue;
 
-  constructor(queue: QueueModel) {
+  constructor(queue: ModelQueue) {
     this.#queue = queue;
   }
 

@@ -1,6 +1,6 @@
 /** The commands that change one job, in the reference model (queue-model.ts). */
 import { awaitsChildren, isFinished, isInBacklog, isRunning, isSelected, isSuccessor, type ModelJob } from "./model-job.ts";
-import type { QueueModel } from "./queue-model.ts";
+import type { ModelQueue } from "./model-queue.ts";
 import { childrenIn } from "./flow-model.ts";
 import { mapKey } from "../../../core/bytes.ts";
 import type { JobChange, JobStatus, JobUpdate, LogChange, LogResult, Removal, Requeue } from "../commands/job-commands.ts";
@@ -11,7 +11,7 @@ function isPinnedNow(job: ModelJob): boolean {
 }
 
 /** Returns the code of the rejection. */
-export function checkChange(queue: QueueModel, job: ModelJob, command: QueueCommand): string | undefined {
+export function checkChange(queue: ModelQueue, job: ModelJob, command: QueueCommand): string | undefined {
   if (command.kind === "cancel") return isPinnedNow(job) ? "jobScheduled" : undefined;
   if ((command.kind !== "remove" && command.kind !== "requeue") || !isSelected(job, command.lists)) return undefined;
   if (command.kind === "requeue") return isFinished(job) && !queue.adds.mayRunAgain(job) ? "jobSuperseded" : undefined;
@@ -19,7 +19,7 @@ export function checkChange(queue: QueueModel, job: ModelJob, command: QueueComm
   return isPinnedNow(job) && !command.ignoresPin ? "jobScheduled" : undefined;
 }
 
-export function runChange(queue: QueueModel, job: ModelJob, command: JobChange, hasSpace: boolean): JobStatus {
+export function runChange(queue: ModelQueue, job: ModelJob, command: JobChange, hasSpace: boolean): JobStatus {
   // The model has no sequence numbers, so its listings precede or follow all jobs.
   if ("enteredBy" in command && command.enteredBy === 0) return "wrongState";
   switch (command.kind) {
@@ -60,12 +60,12 @@ export function runLog(job: ModelJob | undefined, { row, maxRows }: LogChange): 
   return { status: "done", rows: job.log.length, isTruncated: false };
 }
 
-function setPayload(queue: QueueModel, job: ModelJob, payload: Uint8Array, mayBeCharged: boolean): void {
+function setPayload(queue: ModelQueue, job: ModelJob, payload: Uint8Array, mayBeCharged: boolean): void {
   job.payload = mapKey(payload);
   job.isCharged = mayBeCharged && job.group !== "" && queue.isCrowded(queue.settings);
 }
 
-function requeue(queue: QueueModel, job: ModelJob, command: Requeue): void {
+function requeue(queue: ModelQueue, job: ModelJob, command: Requeue): void {
   if (command.payload !== undefined) {
     setPayload(queue, job, command.payload, job.isCharged || isFinished(job));
     job.progress = "";
@@ -87,7 +87,7 @@ function requeue(queue: QueueModel, job: ModelJob, command: Requeue): void {
   queue.enqueue(job, 0, command.placement);
 }
 
-function remove(queue: QueueModel, job: ModelJob, { includesAncestors, releasesParent }: Removal): void {
+function remove(queue: ModelQueue, job: ModelJob, { includesAncestors, releasesParent }: Removal): void {
   const removed = new Set([job]);
   // The set grows while it is read.
   for (const child of includesAncestors ? removed : []) {
@@ -104,7 +104,7 @@ function remove(queue: QueueModel, job: ModelJob, { includesAncestors, releasesP
   }
 }
 
-function update(queue: QueueModel, job: ModelJob, { payload, priority, placement, delayMs }: JobUpdate): void {
+function update(queue: ModelQueue, job: ModelJob, { payload, priority, placement, delayMs }: JobUpdate): void {
   if (payload !== undefined) setPayload(queue, job, payload, job.isCharged);
   job.priority = priority ?? job.priority;
   if (delayMs !== undefined) queue.enqueue(job, delayMs, "delayed");

@@ -1,14 +1,9 @@
 /** What the queues of the reference model (queue-model.ts) share: parents, their children, and the current command's clock. */
 import { awaitsChildren, isFinished, type ModelJob } from "./model-job.ts";
-import type { QueueModel } from "./queue-model.ts";
+import type { ModelQueue, Parent } from "./model-queue.ts";
 import type { ChildState } from "../state/jobs/job-families.ts";
 
-interface Parent {
-  readonly queue: QueueModel;
-  readonly job: ModelJob;
-}
-
-export function referenceOf(queue: QueueModel, job: ModelJob): string {
+export function referenceOf(queue: ModelQueue, job: ModelJob): string {
   return `${queue.prefix}\xff${job.id}`;
 }
 
@@ -17,7 +12,7 @@ export function childrenIn({ children }: ModelJob, state: ChildState): string[] 
 }
 
 export class FlowModel {
-  readonly queues: Map<string, QueueModel> = new Map();
+  readonly queues: Map<string, ModelQueue> = new Map();
   /** The parents that the current command or transaction has added, or given an existing job. */
   readonly touchedParents: Set<string> = new Set();
   callerMs: number | undefined;
@@ -34,7 +29,7 @@ export class FlowModel {
   }
 
   /** Returns the job's parent if that still expects it to end. */
-  findExpecting(queue: QueueModel, job: ModelJob): Parent | undefined {
+  findExpecting(queue: ModelQueue, job: ModelJob): Parent | undefined {
     const parent = this.find(job.parent);
     return parent?.job.children.get(referenceOf(queue, job))?.state === "pending" ? parent : undefined;
   }
@@ -47,14 +42,14 @@ export class FlowModel {
     for (const queue of this.queues.values()) queue.groups.update();
   }
 
-  attach(queue: QueueModel, job: ModelJob): void {
+  attach(queue: ModelQueue, job: ModelJob): void {
     const known = this.find(job.parent)?.job.children.get(referenceOf(queue, job))?.state;
     if (job.state === "completed") {
       if (known !== "completed") this.#record(queue, job, "completed", job.result);
     } else if (known === undefined || !isFinished(job)) this.#record(queue, job, "pending");
   }
 
-  onEnded(queue: QueueModel, job: ModelJob): void {
+  onEnded(queue: ModelQueue, job: ModelJob): void {
     const parent = this.findExpecting(queue, job);
     const error = job.state === "failed" ? job.errors.at(-1) : "";
     if (parent === undefined) return;
@@ -78,13 +73,13 @@ export class FlowModel {
     }
   }
 
-  onRestarted(queue: QueueModel, job: ModelJob): void {
+  onRestarted(queue: ModelQueue, job: ModelJob): void {
     const known = this.find(job.parent)?.job.children.get(referenceOf(queue, job))?.state;
     if (known !== undefined && known !== "pending") this.#record(queue, job, "pending");
   }
 
   /** Returns whether a parent has expected the job, which will now never end. */
-  onLost(queue: QueueModel, job: ModelJob, releasesParent: boolean): boolean {
+  onLost(queue: ModelQueue, job: ModelJob, releasesParent: boolean): boolean {
     const parent = this.findExpecting(queue, job);
     if (parent === undefined) return false;
     this.#record(queue, job, releasesParent ? undefined : "failed");
@@ -93,7 +88,7 @@ export class FlowModel {
     return true;
   }
 
-  #record(queue: QueueModel, job: ModelJob, state: ChildState | undefined, value = ""): void {
+  #record(queue: ModelQueue, job: ModelJob, state: ChildState | undefined, value = ""): void {
     const children = this.find(job.parent)?.job.children;
     children?.delete(referenceOf(queue, job));
     if (state !== undefined) children?.set(referenceOf(queue, job), { state, value });

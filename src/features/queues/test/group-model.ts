@@ -1,9 +1,7 @@
 /** The groups of the reference model (queue-model.ts). Whatever follows from the jobs is recomputed from them. */
 import { type ModelJob, urgencyOf } from "./model-job.ts";
 import type { GroupLimits, StoredSettings } from "../commands/queue-settings.ts";
-import type { QueueModel } from "./queue-model.ts";
-
-export type Line = "ready" | "poison";
+import type { Line, ModelQueue } from "./model-queue.ts";
 
 interface ModelGroup {
   ownLimits: Partial<GroupLimits>;
@@ -27,13 +25,13 @@ interface ModelGroup {
 }
 
 export class GroupModel {
-  readonly #queue: QueueModel;
+  readonly #queue: ModelQueue;
   readonly #groups = new Map<string, ModelGroup>();
   #step = 0;
   /** The position of the jobs without a group. */
   #ungroupedTurn = 0;
 
-  constructor(queue: QueueModel) {
+  constructor(queue: ModelQueue) {
     this.#queue = queue;
   }
 

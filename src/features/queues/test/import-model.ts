@@ -2,9 +2,9 @@
 import { mapKey } from "../../../core/bytes.ts";
 import type { ImportCommand, JobHistory } from "../commands/import-commands.ts";
 import { awaitsChildren, isFinished, type ModelJob } from "./model-job.ts";
-import type { QueueModel } from "./queue-model.ts";
+import type { ModelQueue } from "./model-queue.ts";
 
-export function runImport(queue: QueueModel, job: ModelJob, command: ImportCommand): boolean {
+export function runImport(queue: ModelQueue, job: ModelJob, command: ImportCommand): boolean {
   if (job.addedAt !== command.addedAt) return false;
   if (command.kind === "importChild") {
     if (isFinished(job) || job.children.has(mapKey(command.child))) return false;

@@ -30,7 +30,8 @@ import {
   toInitialSettings,
 } from "../commands/queue-settings.ts";
 import type { SkipReason } from "../state/policies/stored-schedules.ts";
-import { GroupModel, type Line } from "./group-model.ts";
+import { GroupModel } from "./group-model.ts";
+import type { Line } from "./model-queue.ts";
 import type { AddCommand, JobCommand, ProgressReport } from "../commands/job-commands.ts";
 import type { Ack, AckAndClaim, RunCommand, RunRetention } from "../commands/run-commands.ts";
 import type { JobPlacement } from "../commands/job-layouts.ts";

@@ -1,5 +1,5 @@
 /** The rate limit of a queue in the reference model (queue-model.ts). Its times are lease clock readings. */
-import type { QueueModel } from "./queue-model.ts";
+import type { ModelQueue } from "./model-queue.ts";
 import type { RateSettings, StoredSettings } from "../commands/queue-settings.ts";
 
 const NO_WINDOW = { until: 0, claims: 0 };
@@ -14,9 +14,9 @@ export class RateModel {
   #roundingMs = 0;
   #fixedWindow = NO_WINDOW;
   #heldUntil = 0;
-  readonly #queue: QueueModel;
+  readonly #queue: ModelQueue;
 
-  constructor(queue: QueueModel) {
+  constructor(queue: ModelQueue) {
     this.#queue = queue;
   }
 

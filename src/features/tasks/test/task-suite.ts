@@ -2,7 +2,7 @@
 import assert from "node:assert/strict";
 import { setTimeout as sleep } from "node:timers/promises";
 import { until } from "../../../host/test/until.ts";
-import type { ClientCase } from "../../../client/test/client-suite.ts";
+import type { ClientCase } from "../../../client/test/client-case.ts";
 import { hasErrorCode } from "../../../client/test/error-code.ts";
 import { whenAborted, createLatch, waitForQueueLength } from "../../../client/test/wait-helpers.ts";
 
