@@ -545,7 +545,7 @@ export function spellerOf({ optionNames }: { readonly optionNames?: OptionNames 
   };
 }
 
-/** The reasons that name other options, for describeInvalidOption(). */
+/** The reasons that name other options, for spelledMessageOf(). */
 const wordings = /* @__PURE__ */ new WeakMap<EngineError, (spell: Spell) => string>();
 
 /** A `reason` that names other options is a function, so that each interface can word it in its own spelling. */
@@ -561,8 +561,9 @@ export function invalidArgument(
   return error;
 }
 
-/** Words the error for an interface other than the API. */
-export function describeInvalidOption(error: EngineError<"INVALID_ARGUMENT">, optionNames: OptionNames): string {
+/** Like messageOf(), but words INVALID_ARGUMENT with an interface's names. */
+export function spelledMessageOf(error: unknown, optionNames: OptionNames = {}): string {
+  if (!EngineError.is(error, "INVALID_ARGUMENT")) return messageOf(error);
   const { argument, reason } = error.details;
   // A message that was worded separately has advice which the reason lacks.
   if (error.message !== `${argument}: ${reason}`) return error.message;

@@ -3,23 +3,37 @@ import assert from "node:assert/strict";
 import { existsSync, mkdirSync, readdirSync, writeFileSync } from "node:fs";
 import path from "node:path";
 import { test } from "node:test";
-import { EngineError } from "../errors.ts";
+import { EngineError, spellerOf } from "../errors.ts";
 import { SETTINGS } from "../options/server-settings.ts";
 import { EXIT, ExitError } from "./exit.ts";
-import { translateOptionNames, toStartupError } from "./start-error.ts";
+import { toStartupError } from "./start-error.ts";
 import { ETCD_FLAGS } from "./test/etcd-flags.ts";
 import { run } from "./test/run-cli.ts";
 import { temporaryDirectory } from "../../test/support/temporary-directory.ts";
+import { optionNamesOf } from "./config/given-names.ts";
 
-test("errors name CLI settings instead of engine options", () => {
-  assert.equal(
-    translateOptionNames("a `bootstrap` list cannot change its membership"),
-    "a bootstrap list cannot change its membership",
+test("an error spells each option as the operator has given it, or else as a flag", async () => {
+  const check = ["config", "check", "--data-dir", temporaryDirectory()];
+  const byFlag = await run([...check, "--election-timeout=100", "--heartbeat-interval=90"]);
+  assert.match(byFlag.stderr, /--election-timeout: must be at least three times --heartbeat-interval \(90\)/);
+  const file = path.join(temporaryDirectory(), "config.yml");
+  writeFileSync(file, "election-timeout: 100\nheartbeat: 90ms\n");
+  const byFile = await run([...check, "--config-file", file]);
+  assert.match(byFile.stderr, / election-timeout: must be at least three times heartbeat /);
+  const names = optionNamesOf(new Map([["if-wiped", { value: "fail", source: "D_ENGINE_IF_WIPED" }]]));
+  assert.equal(spellerOf({ optionNames: names })("ifWiped", "replace"), "D_ENGINE_IF_WIPED=replace");
+  assert.deepEqual(
+    [names["peer"], names["peer.tls"], names["backup"]],
+    ["--peer-listen", "--peer-tls-cert-file", "--backup-url"],
   );
-  assert.equal(
-    translateOptionNames("electionTimeoutMs: at least three times heartbeatMs"),
-    "election-timeout: at least three times heartbeat",
-  );
+  for (const [option, name] of Object.entries(optionNamesOf(new Map())))
+    assert.ok(!name.startsWith("--") || SETTINGS.some((setting) => `--${setting.name}` === name), `${option} is ${name}`);
+});
+
+test("a value that looks like an option is quoted as it is", async () => {
+  const file = path.join(temporaryDirectory(), "heartbeatMs");
+  writeFileSync(file, "");
+  assert.match((await run(["config", "check", "--data-dir", file])).stderr, /--data-dir: .*heartbeatMs is a file/);
 });
 
 test("a startup error does not claim that something may have been applied", () => {
@@ -29,11 +43,11 @@ test("a startup error does not claim that something may have been applied", () =
     { operation: "write", path: "x", errno: "EIO" },
     { mayHaveApplied: true },
   );
-  const reported = toStartupError(failed);
+  const reported = toStartupError(failed, {});
   assert.ok(reported instanceof ExitError);
   assert.deepEqual([reported.code, reported.message], [EXIT.rejected, "disk failure: x"]);
   const other = new Error("no engine's");
-  assert.equal(toStartupError(other), other);
+  assert.equal(toStartupError(other, {}), other);
 });
 
 test("a server with an invalid certificate does not bootstrap a cluster", async () => {

@@ -1,5 +1,5 @@
 /** The validated settings that embedded and remote clients have in common. */
-import { invalidArgument } from "../errors.ts";
+import { invalidArgument, type OptionNames } from "../errors.ts";
 import { emitProcessWarning } from "../host/process/node-process.ts";
 import type { Consistency } from "../protocol/public-types.ts";
 import { FEATURE_TTL_MS_DEFAULT } from "./limits.ts";
@@ -53,6 +53,8 @@ export function warnIfTtlIsShort(leaseTtlMs: number, electionTimeoutMs: number, 
 }
 
 export interface ClientSettings {
+  /** How messages spell options, if not as the API does. */
+  readonly optionNames?: OptionNames | undefined;
   readonly consistency: Consistency;
   readonly allowConsistencyOverride: boolean;
   readonly timeoutMs: number;

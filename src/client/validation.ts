@@ -131,7 +131,8 @@ export function checkLeaseTiming(
   if (ttlMs < minTtlMs)
     throw invalidArgument(
       option,
-      `must be at least ${minTtlMs} (three times heartbeatMs) for a lease that is kept alive, got ${ttlMs}`,
+      (spell) =>
+        `must be at least ${minTtlMs} (three times ${spell("heartbeatMs")}) for a lease that is kept alive, got ${ttlMs}`,
     );
 }
 

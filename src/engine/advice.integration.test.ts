@@ -40,7 +40,7 @@ test("the advice of Engine.open() about its options leads to an open engine", as
     followAdvice(open, ...args);
   await check(
     { peer: wildcard },
-    /requires tls, a joinKey \(D_ENGINE_PEER_JOIN_KEY\), or insecure: true/,
+    /requires peer.tls, peer.joinKey \(D_ENGINE_PEER_JOIN_KEY\), or peer.insecure: true/,
     ...[{ tls: MEMBER_TLS }, { joinKey: JOIN_KEY }, { insecure: true } as const].map((extra) => ({
       peer: { ...wildcard, ...extra },
     })),
@@ -49,7 +49,7 @@ test("the advice of Engine.open() about its options leads to an open engine", as
     peer: { ...wildcard, insecure: true },
   });
   const unverified = { listen, tls: { ...MEMBER_TLS, rejectUnauthorized: false } };
-  await check({ peer: unverified }, /requires insecure: true/, { peer: { ...unverified, insecure: true } });
+  await check({ peer: unverified }, /requires peer.insecure: true/, { peer: { ...unverified, insecure: true } });
   await check({ peer: { listen, tls: MEMBER_TLS, joinKey: JOIN_KEY } }, /specify only one/, {
     peer: { listen, joinKey: JOIN_KEY },
   });
@@ -174,7 +174,7 @@ test("the advice of serve() and connect() leads to success", async () => {
   const check = (...args: [ServeOptions, RegExp, ...ServeOptions[]]): Promise<void> =>
     followAdvice<ServeOptions>((options) => serve(engine, { listen: "127.0.0.1:0", serverThreads: 1, ...options }), ...args);
   await check({ listen: "0.0.0.0:0" }, /set tls, or insecure: true/, { tls: { cert, key } }, { insecure: true });
-  await check({ tls: { cert, key, requireClientCert: true } }, /tls.ca: required with requireClientCert/, {
+  await check({ tls: { cert, key, requireClientCert: true } }, /tls.ca: required with tls.requireClientCert/, {
     tls: { ca, cert, key, requireClientCert: true },
   });
   await check({ tls: { ca, cert, key, certNames: ["a"] } }, /requireClientCert: must be true/, {

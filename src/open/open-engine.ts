@@ -1,6 +1,6 @@
 /** Starts a member, whose node runs on its own thread or inline, and returns an engine on it. */
 import { warnIfTtlIsShort, type LogRecord } from "../client/settings.ts";
-import { EngineError, asEngineError, invalidArgument, blameArgument } from "../errors.ts";
+import { EngineError, asEngineError, invalidArgument, blameArgument, type OptionNames } from "../errors.ts";
 import { keepAliveUntil } from "../host/async/keep-alive.ts";
 import { withUnrefTimers } from "../host/time/clock.ts";
 import { createNodeClock } from "../host/time/node-clock.ts";
@@ -39,9 +39,11 @@ interface OpenContext {
   readonly standby?: StandbyThread | undefined;
 }
 
-/** Like Engine.open with `exclusive`. */
-export async function openEngine(options: EngineOptions): Promise<Engine> {
-  return await openResolvedEngine(checkEngineOptions(options));
+/** Like Engine.open with `exclusive`. The member's messages spell options with `optionNames`. */
+export async function openEngine(options: EngineOptions, optionNames?: OptionNames): Promise<Engine> {
+  const resolved = checkEngineOptions(options);
+  const { node, settings } = resolved;
+  return await openResolvedEngine({ ...resolved, node: { ...node, optionNames }, settings: { ...settings, optionNames } });
 }
 
 /** Throws INVALID_ARGUMENT. */

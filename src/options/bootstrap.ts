@@ -36,14 +36,20 @@ type Formation = Pick<NodeOptions, "bootstrap" | "bootstrapToken" | "join" | "st
 /** Returns copies. Throws INVALID_ARGUMENT. */
 export function resolveFormation(options: EngineOptions, peer: PeerListener | undefined): Formation {
   const { bootstrap, bootstrapToken, join, discovery, role } = options;
-  if (join !== undefined && peer === undefined) throw invalidArgument("peer", "peer.listen is required to join a cluster");
+  if (join !== undefined && peer === undefined)
+    throw invalidArgument("peer", (spell) => `${spell("peer.listen")} is required to join a cluster`);
   if (join !== undefined && bootstrap !== undefined)
-    throw invalidArgument("join", "cannot be combined with `bootstrap`: a node either creates a cluster or joins one");
+    throw invalidArgument(
+      "join",
+      (spell) => `cannot be combined with ${spell("bootstrap")}: a node either creates a cluster or joins one`,
+    );
   const onlyDials = peer?.advertise === "";
   if (onlyDials && ((discovery ?? join) === undefined || role === "voter"))
     throw invalidArgument(
       "peer.listen",
-      'a node that does not listen is a learner: it requires `discovery` or `join`, and cannot have the role "voter"',
+      (spell) =>
+        `a node that does not listen is a learner: it requires ${spell("discovery")} or ${spell("join")}, ` +
+        'and cannot have the role "voter"',
     );
   // Without a list, the node bootstraps alone.
   const members = bootstrap === true ? undefined : isPlainRecord(bootstrap) ? { ...bootstrap } : bootstrap;
@@ -66,9 +72,12 @@ export function checkBootstrap(bootstrap: Readonly<Record<string, string>>, name
   if (new Set(entries.map(([, address]) => address)).size !== entries.length)
     throw invalidArgument("bootstrap", "two members have the same address");
   if (name === undefined || !Object.hasOwn(bootstrap, name))
-    throw invalidArgument("name", `must be one of the members in \`bootstrap\`: ${entries.map(([member]) => member).join(", ")}`);
+    throw invalidArgument(
+      "name",
+      (spell) => `must be one of the members in ${spell("bootstrap")}: ${entries.map(([member]) => member).join(", ")}`,
+    );
   if (entries.length > 1 && peer === undefined)
-    throw invalidArgument("peer", "peer.listen is required for a multi-member cluster");
+    throw invalidArgument("peer", (spell) => `${spell("peer.listen")} is required for a multi-member cluster`);
   if (peer !== undefined) checkLocalAddress(name, bootstrap[name] ?? "", peer);
 }
 
@@ -79,13 +88,15 @@ function checkLocalAddress(name: string, address: string, peer: PeerListener): v
   const matchesConfigured = (listed: MemberEndpoint): boolean =>
     configured.some((endpoint) => (isAdvertised ? isSameAddress(listed, endpoint) : mayBeSameAddress(listed, endpoint)));
   if (parseMemberEndpoints(address)?.every(matchesConfigured) === true) return;
-  const movedHint =
-    "if the member has moved since the cluster was created, omit `bootstrap` and it will advertise its new address";
-  const mismatch = `does not match ${address}, which \`bootstrap\` lists for ${name} and peers will dial`;
-  if (isAdvertised)
-    throw invalidArgument("peer.advertise", `${peer.advertise} ${mismatch}; make them the same, or, ${movedHint}`);
-  const remedy = `listen on that address, or set peer.advertise: "${address}" if it routes to this node`;
-  throw invalidArgument("peer.listen", `${peer.listen} ${mismatch}; ${remedy}; ${movedHint}`);
+  throw invalidArgument(isAdvertised ? "peer.advertise" : "peer.listen", (spell) => {
+    const mismatch = `does not match ${address}, which ${spell("bootstrap")} lists for ${name} and peers will dial`;
+    const movedHint =
+      "if the member has moved since the cluster was created, " +
+      `omit ${spell("bootstrap")} and it will advertise its new address`;
+    if (isAdvertised) return `${peer.advertise} ${mismatch}; make them the same, or, ${movedHint}`;
+    const remedy = `listen on that address, or set ${spell("peer.advertise", address)} if it routes to this node`;
+    return `${peer.listen} ${mismatch}; ${remedy}; ${movedHint}`;
+  });
 }
 
 function isSameAddress(a: MemberEndpoint, b: MemberEndpoint): boolean {

@@ -4,7 +4,7 @@ import { findBucketProblem, isObjectStore, isPortableBucket } from "../backup/op
 import { describeValue } from "../client/validation.ts";
 import { MEMBER_NAME_LENGTH_MAX } from "../core/limits.ts";
 import { isMemberId } from "../core/raft/configuration-codec.ts";
-import { invalidArgument } from "../errors.ts";
+import { invalidArgument, type Spell } from "../errors.ts";
 import { formatMemberEndpoints, isWildcard, parseAddress } from "../host/network/address.ts";
 import type { HostingPlatform } from "../host/hosting-platform.ts";
 import type { EngineOptions } from "./engine-options.ts";
@@ -43,13 +43,22 @@ export function resolveDiscovery(
 ): { readonly options: EngineOptions; readonly discovery: ResolvedDiscovery | undefined } {
   const { discovery: url, abandonCluster, restoreTo, ifQuorumLost, signal, peer = {} } = options;
   if (abandonCluster !== undefined && (url === undefined || !isMemberId(abandonCluster)))
-    throw invalidArgument("abandonCluster", "requires `discovery`, and must be a cluster ID of 16 hexadecimal digits");
+    throw invalidArgument(
+      "abandonCluster",
+      (spell) => `requires ${spell("discovery")}, and must be a cluster ID of 16 hexadecimal digits`,
+    );
   const recoversAutomatically = ifQuorumLost === "recover";
   if (recoversAutomatically && (url === undefined || options.backup === undefined))
-    throw invalidArgument("ifQuorumLost", '"recover" requires `discovery` and `backup`, because it restores from the bucket');
+    throw invalidArgument(
+      "ifQuorumLost",
+      (spell) => `"recover" requires ${spell("discovery")} and ${spell("backup")}, because it restores from the bucket`,
+    );
   // The time identifies the restore, so it must be the same on every replica and at every start.
   if (restoreTo !== undefined && !(url && options.backup && /^\d{4}-.*:\d\d.*(?:z|[+-]\d\d:?\d\d)$/i.test(restoreTo)))
-    throw invalidArgument("restoreTo", 'requires `discovery` and `backup`, and a time with its zone: "2026-03-01T14:02:00Z"');
+    throw invalidArgument(
+      "restoreTo",
+      (spell) => `requires ${spell("discovery")} and ${spell("backup")}, and a time with its zone: "2026-03-01T14:02:00Z"`,
+    );
   if (url === undefined) return { options, discovery: undefined };
   checkCombination(options);
   const onlyDials = platform?.network === "dial-only" && peer.advertise === undefined;
@@ -60,7 +69,7 @@ export function resolveDiscovery(
   if (address === undefined || address.port === 0)
     throw invalidArgument(
       peer.advertise === undefined ? "peer.listen" : "peer.advertise",
-      `must be "host:port" with a fixed port for \`discovery\`, got ${describeValue(advertise)}`,
+      (spell) => `must be "host:port" with a fixed port for ${spell("discovery")}, got ${describeValue(advertise)}`,
     );
   // Some platforms call every container "localhost", and replicas on one machine differ only in their ports.
   const host = /^(localhost\b.*)?$/.test(hostname()) ? address.host : hostname();
@@ -80,14 +89,14 @@ export function resolveDiscovery(
 }
 
 function checkCombination({ dataDir, bootstrap, join, ifWiped }: EngineOptions): void {
-  const conflicts = {
-    "`bootstrap`": bootstrap !== undefined,
-    "`join`": join !== undefined,
-    'an ifWiped other than "replace"': ifWiped !== undefined && ifWiped !== "replace",
-    'dataDir "memory:"': dataDir === "memory:",
-  };
-  for (const [what, isSet] of Object.entries(conflicts))
-    if (isSet) throw invalidArgument("discovery", `cannot be combined with ${what}`);
+  const conflicts: readonly (readonly [isSet: boolean, describe: (spell: Spell) => string])[] = [
+    [bootstrap !== undefined, (spell) => spell("bootstrap")],
+    [join !== undefined, (spell) => spell("join")],
+    [ifWiped !== undefined && ifWiped !== "replace", (spell) => `an ${spell("ifWiped")} other than "replace"`],
+    [dataDir === "memory:", (spell) => `${spell("dataDir")} "memory:"`],
+  ];
+  for (const [isSet, describe] of conflicts)
+    if (isSet) throw invalidArgument("discovery", (spell) => `cannot be combined with ${describe(spell)}`);
 }
 
 /** Omits what may change while the deployment stays the same: credentials, endpoints, and the address of a database. */

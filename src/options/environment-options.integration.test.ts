@@ -319,7 +319,7 @@ test("invalid and unsafe variables are rejected by name, before anything is crea
       { D_ENGINE_PEER_LISTEN: "https://127.0.0.1:2380" },
       /requires D_ENGINE_PEER_TLS_CERT_FILE, D_ENGINE_PEER_JOIN_KEY or D_ENGINE_PEER_JOIN_KEY_FILE/,
     ],
-    [exposed, /a joinKey \(D_ENGINE_PEER_JOIN_KEY\), or insecure: true \(the environment sets D_ENGINE_PEER_LISTEN\)/],
+    [exposed, /peer.joinKey \(D_ENGINE_PEER_JOIN_KEY\), or peer.insecure: true \(the environment sets D_ENGINE_PEER_LISTEN\)/],
     [{ ...exposed, D_ENGINE_PEER_JOIN_KEY: "hunter2" }, /^(?!.*hunter2).*at least 32 characters/],
     [{ D_ENGINE_PEER_LISTEN: "127.0.0.1:2380", D_ENGINE_BOOTSTRAP: "" }, /describe no cluster/],
     [{ D_ENGINE_PEER_LISTEN: "127.0.0.1:2380", D_ENGINE_BOOTSTRAP: "," }, /D_ENGINE_BOOTSTRAP lists no members/],

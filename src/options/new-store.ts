@@ -20,20 +20,26 @@ export function checkNewCluster({ peer, bootstrap, bootstrapToken, join, discove
   if (hasPeerSettings && (bootstrap ?? join ?? discovery) === undefined)
     throw invalidArgument(
       "bootstrap",
-      "the peer settings describe no cluster, so this member would start one of its own and share no locks or data. " +
-        "Set `discovery`, `join` or `bootstrap`, and check that the value is not empty. " +
-        "For the first member of a new cluster, set `bootstrap` to true",
+      (spell) =>
+        "the peer settings describe no cluster, so this member would start one of its own and share no locks or data. " +
+        `Set ${spell("discovery")}, ${spell("join")} or ${spell("bootstrap")}, and check that the value is not empty. ` +
+        `For the first member of a new cluster, set ${spell("bootstrap")} to true`,
     );
   const own = peer?.advertise ?? peer?.listen;
   if (typeof own === "string" && join?.every((address) => isSameListener(own, address)) === true)
     throw invalidArgument(
       "join",
-      "lists only this member's own address, so no cluster can ever form. " +
-        "List a running member, or for the first member of a new cluster, remove `join` and set `bootstrap` to true",
+      (spell) =>
+        "lists only this member's own address, so no cluster can ever form. " +
+        "List a running member, or for the first member of a new cluster, " +
+        `remove ${spell("join")} and set ${spell("bootstrap")} to true`,
     );
   // With "replace", the cluster may exist already, and the list supplies the addresses to join.
   if (role === "learner" && bootstrap !== undefined && ifWiped !== "replace")
-    throw invalidArgument("role", "the initial members in `bootstrap` are voters; a learner uses `join` instead");
+    throw invalidArgument(
+      "role",
+      (spell) => `the initial members in ${spell("bootstrap")} are voters; a learner uses ${spell("join")} instead`,
+    );
 }
 
 /** Throws INVALID_ARGUMENT if the next release would probably start without the data. Call it only for a default directory. */

@@ -1,7 +1,7 @@
 /** Resolves the `peer` option: where the member listens, and whom it admits. */
 import { existsSync } from "node:fs";
 import { describeValue } from "../client/validation.ts";
-import { invalidArgument } from "../errors.ts";
+import { invalidArgument, type Spell } from "../errors.ts";
 import { isLoopback, isWildcard, parseMemberEndpoints, type MemberEndpoint } from "../host/network/address.ts";
 import type { PeerListener } from "../node/context/node-options.ts";
 import type { JoinKeys } from "../transport/join-key.ts";
@@ -10,7 +10,6 @@ import { readPeerCertificate, toPeerTlsConfig, type PeerAdmission, type PeerCert
 
 /** Minimum length of a join key. A shorter key could be brute-forced from a recorded handshake. */
 const JOIN_KEY_LENGTH_MIN = 32;
-const PROTECTION_ADVICE = "requires tls, a joinKey (D_ENGINE_PEER_JOIN_KEY), or insecure: true";
 
 /** The key is loaded only when a member starts (peer-credentials.ts), because that can create its file. */
 const UNLOADED_USER_KEY: JoinKeys = { joinKeys: [], isUserKey: true };
@@ -26,7 +25,8 @@ export function resolvePeer(peer: PeerOptions): ResolvedPeer {
   if (peer.listen === undefined)
     throw invalidArgument(
       "peer.listen",
-      'must be "host:port", because `discovery` is not set. ' +
+      (spell) =>
+        `must be "host:port", because ${spell("discovery")} is not set. ` +
         "If it should be, set D_ENGINE_DISCOVERY, or check the variable that holds its URL",
     );
   const listen = parsePeerAddress(peer.listen, "peer.listen");
@@ -44,11 +44,20 @@ export function resolvePeer(peer: PeerOptions): ResolvedPeer {
   if (peer.insecure !== true) {
     const risk = "anyone who can reach the peer port";
     if (isExposed && !isEncrypted)
-      throw invalidArgument("peer.tls", `${risk} can rewrite the log: listening beyond loopback ${PROTECTION_ADVICE}`);
+      throw invalidArgument(
+        "peer.tls",
+        (spell) => `${risk} can rewrite the log: listening beyond loopback ${adviseProtection(spell)}`,
+      );
     if (isExposed && peer.tls?.optional === true)
-      throw invalidArgument("peer.tls.optional", `true lets ${risk} rewrite the log, so it requires insecure: true`);
+      throw invalidArgument(
+        "peer.tls.optional",
+        (spell) => `true lets ${risk} rewrite the log, so it requires ${spell("peer.insecure", true)}`,
+      );
     if (peer.tls?.rejectUnauthorized === false)
-      throw invalidArgument("peer.tls.rejectUnauthorized", `false lets ${risk} rewrite the log, so it requires insecure: true`);
+      throw invalidArgument(
+        "peer.tls.rejectUnauthorized",
+        (spell) => `false lets ${risk} rewrite the log, so it requires ${spell("peer.insecure", true)}`,
+      );
   }
   if (isEncrypted && [...listen, ...advertised].some((address) => "path" in address))
     throw invalidArgument(
@@ -61,6 +70,10 @@ export function resolvePeer(peer: PeerOptions): ResolvedPeer {
   return { listener: { listen: peer.listen, advertise, isAdvertised: peer.advertise !== undefined, tls }, certificate };
 }
 
+function adviseProtection(spell: Spell): string {
+  return `requires ${spell("peer.tls")}, ${spell("peer.joinKey")} (D_ENGINE_PEER_JOIN_KEY), or ${spell("peer.insecure", true)}`;
+}
+
 function parsePeerAddress(text: unknown, argument: string): readonly MemberEndpoint[] {
   const endpoints = typeof text === "string" ? parseMemberEndpoints(text) : undefined;
   if (endpoints === undefined) throw invalidArgument(argument, `must be "host:port", got ${describeValue(text)}`);
@@ -68,12 +81,16 @@ function parsePeerAddress(text: unknown, argument: string): readonly MemberEndpo
 }
 
 function resolveDialOnlyPeer(peer: PeerOptions): ResolvedPeer {
-  if (peer.advertise !== undefined) throw invalidArgument("peer.advertise", "cannot be combined with peer.listen: false");
+  if (peer.advertise !== undefined)
+    throw invalidArgument("peer.advertise", (spell) => `cannot be combined with ${spell("peer.listen", false)}`);
   const joinKeys = resolveJoinKeys(peer);
   const isVerified =
     joinKeys !== undefined || (peer.tls !== undefined && peer.tls.rejectUnauthorized !== false && peer.tls.optional !== true);
   if (!isVerified && peer.insecure !== true)
-    throw invalidArgument("peer.tls", `whoever responds at a peer's address can rewrite the log: dialing ${PROTECTION_ADVICE}`);
+    throw invalidArgument(
+      "peer.tls",
+      (spell) => `whoever responds at a peer's address can rewrite the log: dialing ${adviseProtection(spell)}`,
+    );
   const certificate = peer.tls && readPeerCertificate(peer.tls, undefined);
   const tls = certificate === undefined ? joinKeys : toPeerTlsConfig(certificate);
   return { listener: { listen: undefined, advertise: "", isAdvertised: true, tls }, certificate };

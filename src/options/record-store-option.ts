@@ -34,6 +34,7 @@ export function readRecordStore(settings: SettingsReader, name: string): RecordS
 /** Throws INVALID_ARGUMENT. */
 export function resolveRecordStore(store: RecordStoreOption, directory: string | undefined): NodeOptions["store"] {
   if (store === undefined || store === "segments" || store === "memory") return store;
-  if (directory === undefined) throw invalidArgument("recordStore", 'needs a data directory, but dataDir is "memory:"');
+  if (directory === undefined)
+    throw invalidArgument("recordStore", (spell) => `needs a data directory, but ${spell("dataDir")} is "memory:"`);
   return store === "sqlite" ? store : toModuleSetting(store);
 }

@@ -83,7 +83,9 @@ export function resolveOptions(
   if (electionTimeoutMs < ELECTION_HEARTBEATS_MIN * heartbeatMs)
     throw invalidArgument(
       "electionTimeoutMs",
-      `must be at least three times heartbeatMs (${heartbeatMs}); otherwise a single late heartbeat triggers an election`,
+      (spell) =>
+        `must be at least three times ${spell("heartbeatMs")} (${heartbeatMs}); ` +
+        "otherwise a single late heartbeat triggers an election",
     );
   const minKeepAliveTtlMs = Math.ceil(3 * heartbeatMs);
   checkLeaseTiming({ ttlMs: get("leaseTtlMs"), maxAppLagMs: undefined }, minKeepAliveTtlMs);

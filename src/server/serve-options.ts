@@ -301,9 +301,12 @@ function resolveTls(tls: ServerTlsOptions): ServerCertificate {
   const { requireClientCert = false, certNames, certHosts, certUris } = tls;
   checkFlag(requireClientCert, "tls.requireClientCert");
   if (requireClientCert && ca === undefined)
-    throw invalidArgument("tls.ca", "required with requireClientCert, to verify client certificates");
+    throw invalidArgument("tls.ca", (spell) => `required with ${spell("tls.requireClientCert")}, to verify client certificates`);
   if (crl !== undefined && ca === undefined)
-    throw invalidArgument("tls.ca", "required with crl, to identify the issuer of revoked certificates");
+    throw invalidArgument(
+      "tls.ca",
+      (spell) => `required with ${spell("tls.crl")}, to identify the issuer of revoked certificates`,
+    );
   checkCertNames(certNames, "tls.certNames");
   checkCertNames(certHosts, "tls.certHosts");
   checkCertUris(certUris, "tls.certUris");

@@ -83,7 +83,7 @@ test("an adapter is only in its own entry point, and loads no engine", () => {
   for (const file of entryPoints) {
     const modules = [...loadedBy(file)].flatMap(bundledModules);
     assert.deepEqual(
-      modules.filter((module) => /^src\/(?:engine\/open-engine|node\/node\.js|server\/|remote\/)/.test(module)),
+      modules.filter((module) => /^src\/(?:open\/open-engine|node\/node\.js|server\/|remote\/)/.test(module)),
       [],
       file,
     );

@@ -28,10 +28,10 @@ for (const [entry, unneeded, maxFiles] of [
   ["index", /^src\/(?:node\/node\.js|storage\/(?:log|records|thread)|core\/kv\/machine|rpc|server|cli\/|features\/client)/, 5],
   ["engine/embedded-engine", /^src\/(?:node\/node\.js|storage\/(?:log|records|thread)|core\/kv\/machine|rpc|server|cli\/)/, 6],
   ["discovery/startup/open-replica", /^src\/(?:node\/node\.js|core\/kv\/machine|rpc|server|cli\/)/, 26],
-  ["remote/network-client", /^src\/(?:engine\/open-engine|server\/serve\.js|cli\/)/, 10],
-  ["cli/program", /^src\/(?:engine\/open-engine|server\/serve\.js)/, 16],
+  ["remote/network-client", /^src\/(?:open\/open-engine|server\/serve\.js|cli\/)/, 10],
+  ["cli/program", /^src\/(?:open\/open-engine|server\/serve\.js)/, 16],
   ["cli/serve-main", /^src\/(?:node\/node\.js|storage\/(?:records|thread)|remote\/network-client)/, 18],
-  ["engine/settings/environment-options", /^src\/cli\//, 10],
+  ["options/environment-options", /^src\/cli\//, 10],
   ["server/serve", /^src\/cli\//, 9],
   ["server/threads/server-thread", /^src\/(?:node\/node\.js|backup\/restore|cli\/)/, 10],
 ] as const) {

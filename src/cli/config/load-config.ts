@@ -78,11 +78,6 @@ function set(config: Map<string, ConfigEntry>, spelling: string, value: SettingV
   config.set(name, spelling === name ? { value, source } : { value, source, alias: spelling });
 }
 
-/** Rewrites a message about the settings, outside quoted values and paths, with the names of etcd that the operator has used. */
-export function withGivenNames(text: string, config: Config): string {
-  return text.replaceAll(/"[^"]*"|[\w/\\-]+/g, (word) => config.get(word)?.alias ?? word);
-}
-
 /** Returns a copy in which these settings have the given source. */
 export function withSettings(config: Config, source: string, values: Readonly<Record<string, SettingValue>>): Config {
   return new Map([...config, ...Object.entries(values).map(([name, value]) => [name, { value, source }] as const)]);

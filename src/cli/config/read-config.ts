@@ -17,10 +17,11 @@ import type { CommandLine, ProcessIo } from "../command.ts";
 import { EXIT, ExitError } from "../exit.ts";
 import { toStartupError } from "../start-error.ts";
 import { discoverMembers } from "./discovery.ts";
-import { DEFAULT_SOURCE, loadConfig, withGivenNames, withSettings, type NoticedConfig } from "./load-config.ts";
+import { DEFAULT_SOURCE, loadConfig, withSettings, type NoticedConfig } from "./load-config.ts";
 import { buildNodeConfig, type NodeConfig, withOwnCertificates } from "./node-config.ts";
 import type { MemberAddressList } from "../../options/peer-settings.ts";
 import { GITIGNORE_FILE } from "../../member/gitignore.ts";
+import { optionNamesOf } from "./given-names.ts";
 
 interface ValidatedConfig extends NoticedConfig {
   readonly settings: NodeConfig;
@@ -63,9 +64,7 @@ async function validateConfig(loaded: NoticedConfig, isServing: boolean, nodeEnv
     try {
       check();
     } catch (cause) {
-      const error = toStartupError(cause);
-      if (error instanceof ExitError) error.message = withGivenNames(error.message, config);
-      throw error;
+      throw toStartupError(cause, optionNamesOf(config));
     }
   };
   const isNew = !importsEtcd && !requested.forcesNewCluster && !hasStore(directory);

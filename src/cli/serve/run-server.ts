@@ -12,7 +12,7 @@ import { internalsOf } from "../../engine/engine-internals.ts";
 import { readMemberIdentity } from "../../member/member-identity.ts";
 import { openEngine } from "../../open/open-engine.ts";
 import type { Engine } from "../../engine/engine.ts";
-import { EngineError } from "../../errors.ts";
+import { EngineError, type OptionNames } from "../../errors.ts";
 import { STANDALONE_ENGINES } from "../../server/server-internals.ts";
 import { serve as startServer, type Server } from "../../server/serve.ts";
 import type { CommandLine, ProcessIo } from "../command.ts";
@@ -25,10 +25,12 @@ import { openMetricsListeners, type MetricsListeners } from "./metrics-listeners
 import { pollRecoveryRequests } from "./recovery-requests.ts";
 import { checkPorts } from "./port-check.ts";
 import { createServerLog, type ServerLog } from "./server-log.ts";
-import { translateOptionNames, toStartupError } from "../start-error.ts";
+import { toStartupError } from "../start-error.ts";
 import { measureFsyncMs } from "./fsync-latency.ts";
 import { abortableSleep } from "../waiting.ts";
 import { SELF_SIGNED_RENEWAL_CHECK_MS, DATA_DIR_POLL_MS } from "../limits.ts";
+import type { EngineOptions } from "../../options/engine-options.ts";
+import { optionNamesOf } from "../config/given-names.ts";
 
 /**
  * Time to wait for ports after waiting for the data directory. A killed process may release its
@@ -46,7 +48,8 @@ const SLOW_FSYNC_MS = 20;
  * log exists.
  */
 export async function runServe(line: CommandLine, io: ProcessIo): Promise<ExitCode> {
-  const { settings, notices, importsEtcd } = await readConfig(line, io, true);
+  const { config, settings, notices, importsEtcd } = await readConfig(line, io, true);
+  const optionNames = optionNamesOf(config);
   const log = createServerLog(io, settings);
   // Register this first: log rotation can send SIGHUP at any time, and an unhandled SIGHUP would
   // kill the server.
@@ -63,12 +66,12 @@ export async function runServe(line: CommandLine, io: ProcessIo): Promise<ExitCo
     await checkPorts(settings, hasWaited ? PORT_RELEASE_WAIT_MS : 0);
     if (importsEtcd) await importEtcd(settings, log, io.signal);
     if (settings.forcesNewCluster) await forceNewCluster(settings, log, io.signal);
-    await runServer(settings, log, io);
+    await runServer(settings, optionNames, log, io);
     return EXIT.ok;
   } catch (error) {
     // A signal has ended the wait for a cluster.
     if (settings.engine.discovery !== undefined && EngineError.is(error, "ABORTED")) return EXIT.ok;
-    const { code, message } = toExitError(toStartupError(error), true);
+    const { code, message } = toExitError(toStartupError(error, optionNames), true);
     log.write("error", message);
     return code;
   }
@@ -130,20 +133,16 @@ async function forceNewCluster({ engine }: NodeConfig, log: ServerLog, signal: A
 }
 
 /** Resolves once a signal has stopped the server and leadership has been transferred. */
-async function runServer(settings: NodeConfig, log: ServerLog, io: ProcessIo): Promise<void> {
+async function runServer(settings: NodeConfig, optionNames: OptionNames, log: ServerLog, io: ProcessIo): Promise<void> {
   const { directory } = settings;
   const syncMs = directory === undefined ? undefined : measureFsyncMs(directory);
-  const engine = await openEngine({
+  const options: EngineOptions = {
     ...settings.engine,
     closeTimeoutMs: settings.engine.closeTimeoutMs ?? platformCloseTimeoutMs(io.environment),
     signal: io.signal,
-    log: ({ level, message, fields }: LogRecord) => {
-      const translated = { ...fields };
-      for (const key of ["reason", "peerReason"])
-        if (typeof fields[key] === "string") translated[key] = translateOptionNames(fields[key]);
-      log.write(level, translateOptionNames(message), translated);
-    },
-  });
+    log: ({ level, message, fields }: LogRecord) => log.write(level, message, fields),
+  };
+  const engine = await openEngine(options, optionNames);
   const renewalTimer = setInterval(() => {
     withOwnCertificates(settings, true).catch((error: unknown) =>
       log.write("error", "failed to renew self-signed certificate", { reason: String(error) }),
@@ -206,7 +205,7 @@ async function waitForShutdown(engine: Engine, signal: AbortSignal): Promise<voi
   try {
     for await (const state of engine.watchState({ signal })) {
       if (state.kind === "failed")
-        throw new ExitError(EXIT.rejected, `member failed: ${translateOptionNames(state.error.message)}`, { cause: state.error });
+        throw new ExitError(EXIT.rejected, `member failed: ${state.error.message}`, { cause: state.error });
       if (state.kind === "removed")
         throw new ExitError(EXIT.rejected, "the member has been permanently removed from the cluster");
       if (state.kind === "closed") throw new ExitError(EXIT.rejected, "the member has stopped; restart it to rejoin");

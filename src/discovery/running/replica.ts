@@ -5,7 +5,7 @@
 import type { Bucket } from "../../backup/buckets/bucket.ts";
 import type { FlushOptions } from "../../backup/upload/upload-term.ts";
 import { Wakeup } from "../../host/async/wakeup.ts";
-import { EngineError, messageOf } from "../../errors.ts";
+import { EngineError, messageOf, spellerOf } from "../../errors.ts";
 import { type Clock, raceTimer } from "../../host/time/clock.ts";
 import { LogRateLimiter } from "../../host/telemetry/log-rate-limiter.ts";
 import type { NodeOptions } from "../../node/context/node-options.ts";
@@ -209,9 +209,9 @@ export class Replica implements Departure {
     if (this.#step("leave") !== "leave" || this.node.clusterId === "") return;
     if (await this.#departure.leave(timeoutMs)) return;
     const { settings } = this.node.context;
+    const option = spellerOf(settings)("closeTimeoutMs");
     const reason =
-      this.#departure.failure ??
-      `not finished within closeTimeoutMs (${settings.closeTimeoutMs} ms, set with D_ENGINE_CLOSE_TIMEOUT)`;
+      this.#departure.failure ?? `not finished within ${option} (${settings.closeTimeoutMs} ms, set with D_ENGINE_CLOSE_TIMEOUT)`;
     const isLast = isOnlyVoter(this.status);
     if (isLast && this.#context.backup !== undefined) throw await reportSealFailure(this.node, reason);
     /**

@@ -6,7 +6,7 @@
  *
  * The node's thread must not block on a volume, and the disk thread would stall the log if a mounted secret hung.
  */
-import { messageOf } from "../../errors.ts";
+import { spelledMessageOf } from "../../errors.ts";
 import type { Timer } from "../../host/time/clock.ts";
 import type { EncodedCertificateStatus } from "../../protocol/messages.ts";
 import { getPeerPortWarning } from "./peer-port-warning.ts";
@@ -71,7 +71,7 @@ export class CertificateManager {
   }
 
   add(options: WatchedCertificateOptions): CertificateHandle {
-    const watched = new WatchedCertificate(options);
+    const watched = new WatchedCertificate(options, this.#context.settings.optionNames);
     this.#watched.set(watched, undefined);
     this.#report();
     this.#schedulePoll(CERTIFICATE_POLL_INTERVAL_MS);
@@ -89,7 +89,7 @@ export class CertificateManager {
       try {
         this.#reload(watched);
       } catch (error) {
-        const reason = messageOf(error);
+        const reason = spelledMessageOf(error, this.#context.settings.optionNames);
         /**
          * @message failed to reload certificates
          * @message failed to reload peer certificates

@@ -7,7 +7,7 @@
  * polls must see the same contents and the parts must match.
  */
 import { statSync } from "node:fs";
-import { invalidArgument, messageOf } from "../../errors.ts";
+import { invalidArgument, spelledMessageOf, type OptionNames } from "../../errors.ts";
 import type { EncodedCertificateStatus } from "../../protocol/messages.ts";
 import {
   checkCertificate,
@@ -37,13 +37,15 @@ export interface WatchedCertificateOptions extends LoadedCertificate {
 export class WatchedCertificate {
   readonly use: EncodedCertificateStatus["use"];
   readonly #options: WatchedCertificateOptions;
+  readonly #optionNames: OptionNames | undefined;
   #current: Certificate;
   /** The contents seen by the last poll, if they differ from those in use. */
   #lastSeenContents: string | undefined;
   /** Why those contents were not loaded. */
   #loadError: string | undefined;
 
-  constructor(options: WatchedCertificateOptions) {
+  constructor(options: WatchedCertificateOptions, optionNames?: OptionNames) {
+    this.#optionNames = optionNames;
     this.use = options.use;
     this.#options = options;
     this.#current = options.current;
@@ -62,7 +64,7 @@ export class WatchedCertificate {
       pems = this.#read();
       contents = joinPems(pems);
     } catch (error) {
-      contents = messageOf(error);
+      contents = spelledMessageOf(error, this.#optionNames);
     }
     if (contents === joinPems(this.#current)) {
       this.#lastSeenContents = undefined;
@@ -81,7 +83,7 @@ export class WatchedCertificate {
       this.#load(pems, wallMs);
       return "renewed";
     } catch (error) {
-      this.#loadError = messageOf(error);
+      this.#loadError = spelledMessageOf(error, this.#optionNames);
       return "same";
     }
   }
