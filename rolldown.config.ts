@@ -107,16 +107,17 @@ const CHUNKS = {
   "engine-limits": [
     "engine/lazy-imports",
     "engine/limits",
-    ...["backup", "discovery", "node", "sharing", "storage"].map((name) => `${name}/limits`),
+    ...["backup", "discovery", "node", "options", "sharing", "storage"].map((name) => `${name}/limits`),
     "postgres/connection",
     "protocol/processes/process-messages",
   ],
-  settings: ["engine/settings/setting", "engine/settings/member-settings", "engine/settings/peer-settings"],
   "server-constants": ["server/limits", "server/grpc/versions", "server/grpc/etcd-errors"],
   // Most of what Engine.open needs at first. The modules that call import() are in the next chunk, for tsx's sake.
   "engine-base": [
-    ...["engine-internals", "options/resolve-options"].map((name) => `engine/${name}`),
+    "engine/engine-internals",
     "open/factory",
+    "options/resolve-options",
+    "options/variables",
     "client/urgent-log",
     "host/files/node-line-output",
     "node/call-errors",
@@ -125,6 +126,10 @@ const CHUNKS = {
     "sharing/process-leases",
     "storage/data-directory-lock",
   ],
+  // What reads variables, for Engine.open and the CLI alike.
+  settings: ["member-options", "peer-settings", "server-settings", "settings-reader", "variable-names"].map(
+    (name) => `options/${name}`,
+  ),
   "engine-open": ["sharing/open-shared-engine"],
   // A bucket needs the proxy, which would otherwise bring the whole server with it.
   engine: ["engine/embedded-engine", "member/member", "host/network/node-proxy"],
