@@ -269,7 +269,8 @@ test(
     assert.equal(taken, EXIT.rejected);
     assert.match(takenError, /is already in use by another process/);
     assert.deepEqual((await runToExit(["--nmae", "x"]))[0], EXIT.usage);
-    assert.match((await runToExit(["--heartbeat-interval", "900", "--data-dir", path.join(directory, "third")]))[1], /heartbeat/);
+    const timing = ["--heartbeat-interval", "900", "--election-timeout", "1000"];
+    assert.match((await runToExit([...timing, "--data-dir", path.join(directory, "third")]))[1], /heartbeat/);
     const [joined, joinError] = await runToExit([
       "--initial-cluster-state",
       "existing",
