@@ -157,7 +157,7 @@ export const OPTIONS: { readonly [Path in OptionPath]: OptionRow<OptionValue<Pat
   },
   "peer.joinKey": {
     // One key per line.
-    type: { check: checkJoinKeys, read: (settings, name) => settings.secret(name)?.split(/\s*\n\s*/) },
+    type: { check: checkJoinKeys, read: (settings, name) => settings.secret(name)?.split(/\s*[\r\n]\s*/) },
     scope: "member",
     isSecret: true,
     compareAs: toJoinKeys,

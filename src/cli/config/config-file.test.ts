@@ -60,6 +60,7 @@ test("what could be misread is rejected", () => {
   assert.throws(() => read("limits-max-keys: 1.000"), /must be an integer/);
   assert.throws(() => read("peer-zone = 1.10", "toml"), /put it in quotes/);
   assert.throws(() => read("data-dir: ~/data"), /nothing has expanded/);
+  assert.throws(() => read("name: a\rrole:\u00A0voter\rjoin: a:1"), /line 2, .*no-break space/);
   assert.throws(() => read("name: [a, b]"), /expected one value/);
   for (const encoding of ["utf16le", "latin1"] as const)
     assert.throws(() => read(Buffer.from("data-dir: /café", encoding)), /not UTF-8/, encoding);

@@ -18,7 +18,7 @@ const load = loadPackage as (name: string) => unknown;
 
 /** Returns each setting under the name that the file gives it. Throws SettingError or ExitError (usage). */
 export function readConfigFile(file: string): ReadonlyMap<string, SettingValue> {
-  const text = blameUsage(`failed to read configuration file ${file}`, () => readTextFile(file));
+  const text = blameUsage(`failed to read configuration file ${file}`, () => readTextFile(file).replaceAll(/\r\n?/g, "\n"));
   const parsed = blameUsage(file, () => (/\.toml$/i.test(file) ? parseToml(text) : parseYaml(text))) ?? {};
   if (!isPlainRecord(parsed)) throw usageError(`${file}: expected a mapping of settings, as in "name: value"`);
   const values = new Map<string, SettingValue>();
@@ -89,7 +89,7 @@ function parseYaml(text: string): unknown {
   const [problem] = [...document.errors, ...document.warnings];
   if (problem !== undefined) {
     const { line = 1, col = 1 } = problem.linePos?.[0] ?? {};
-    throw new SyntaxError(`line ${line}, column ${col}: invalid YAML (${problem.code.toLowerCase().replaceAll("_", " ")})`);
+    throw syntaxError(text, line, col, `invalid YAML (${problem.code.toLowerCase().replaceAll("_", " ")})`);
   }
   try {
     return document.toJS();
@@ -105,7 +105,12 @@ function parseToml(text: string): unknown {
   } catch (error) {
     if (!(error instanceof TomlError)) throw error;
     // The lines after the first quote the file.
-    // oxlint-disable-next-line preserve-caught-error -- so would the cause
-    throw new SyntaxError(`line ${error.line}, column ${error.column}: ${error.message.split("\n")[0]}`);
+    throw syntaxError(text, error.line, error.column, error.message.split("\n")[0]!);
   }
+}
+
+function syntaxError(text: string, line: number, column: number, reason: string): SyntaxError {
+  // Text that is copied from a web page has these, and nobody can see them.
+  const hint = text.split("\n")[line - 1]?.includes("\u00A0") === true ? "; replace the no-break space on that line" : "";
+  return new SyntaxError(`line ${line}, column ${column}: ${reason}${hint}`);
 }
