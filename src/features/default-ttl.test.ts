@@ -45,3 +45,16 @@ test("a default leaseTtlMs that may not outlast a failover causes a warning, and
   assert.deepEqual(warnings, ["8000", "4000"]);
   assert.throws(() => checkEngineOptions({ ...member, leaseTtlMs: 10 }), { code: "INVALID_ARGUMENT", message: /leaseTtlMs/ });
 });
+
+/** @guarantee locks */
+test("without leaseTtlMs, the TTL follows the member's election timeout, also in a client", async (context) => {
+  const cluster = await openCluster(context, { nodes: 1, engine: { electionTimeoutMs: 3_000 } });
+  const engine = cluster.engine("n1");
+  await engine.lock("a");
+  await (await cluster.connect()).lock("b");
+  const { leases } = await engine.inspect.listLeases();
+  assert.deepEqual(
+    leases.map(({ ttlMs }) => ttlMs),
+    [21_000, 21_000],
+  );
+});

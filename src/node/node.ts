@@ -43,6 +43,7 @@ import { restoreMachine, type MachineRestorer, type NodeMachine } from "./persis
 import { prefaultSlabs, releasePrefaultedSlabs } from "../core/kv/table/slab-buffers.ts";
 import type { MemberId } from "../core/raft/configuration.ts";
 import { FEATURE_LEVEL_MIN } from "../core/feature-levels.ts";
+import { checkJoinedCluster } from "./membership/identity/join-target.ts";
 import { checkForTwin } from "./membership/discovery/twins.ts";
 
 /**
@@ -244,6 +245,7 @@ export class Node {
         : await recoverMember(storage, options, environment);
       const advertised = withAdvertised(options, identity);
       const isNew = storage.recovered.identity === undefined;
+      if (!isNew) await checkJoinedCluster(identity, log, options, environment);
       const twinCheck = checkForTwin(identity, isNew ? undefined : log, advertised, environment);
       twinCheck.catch(() => {}); // It overlaps with loading, and is awaited below.
       const remedy = chooseCopyRemedy(storage, { identity, log }, options);

@@ -159,7 +159,7 @@ export interface EngineOptions {
    * join. One reachable member is enough. The node catches up as a learner and is then promoted as
    * soon as that leaves an odd number of voters, up to five. Afterward the option may be kept or
    * omitted. Members on other machines require `peer.tls` or `peer.joinKey`. A directory that has started
-   * a cluster alone, and has no other member, rejects it with INCOMPATIBLE.
+   * a cluster alone, and has no other member, rejects it with INCOMPATIBLE. So does one of another cluster.
    */
   readonly join?: readonly string[] | undefined;
   /**

@@ -532,3 +532,15 @@ test("joining from outside loopback requires the join key", async (context) => {
   assert.equal((await second.get("k"))?.text(), "v");
   assert.equal(await roles(first), "learner voter");
 });
+
+test("a member rejects a join that leads to another cluster, but restarts with one that leads nowhere", async (context) => {
+  const [first, second, other, gone] = (await freePorts(4)) as [number, number, number, number];
+  await Promise.all([open(context, first), open(context, other)]);
+  const member = { dataDir: path.join(root, "joined"), name: "joined" };
+  const start = (join: string): Promise<Engine> => open(context, second, { ...member, join: [join] });
+  for (const join of [`127.0.0.1:${first}`, `127.0.0.1:${first}`, `localhost:${first}`, `127.0.0.1:${gone}`]) {
+    await using engine = await start(join);
+    await engine.waitReady({ timeoutMs: 30_000 });
+  }
+  await assert.rejects(start(`127.0.0.1:${other}`), { code: "INCOMPATIBLE", message: /belongs to another.*empty directory/ });
+});

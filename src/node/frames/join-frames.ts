@@ -118,6 +118,8 @@ function yesNoQuery(kind: string, idField: string, responseField: string): YesNo
 
 /** Asks whether a cluster has a leader, on behalf of a replica that would otherwise replace it. */
 export const leaderQuery: YesNoQuery = yesNoQuery("leader", "clusterId", "hasLeader");
+/** Asks whether the node at an address is a member of a cluster other than this one. */
+export const otherClusterQuery: YesNoQuery = yesNoQuery("cluster", "clusterId", "isOther");
 /** Asks whether the node at an address runs on the data directory with this incarnation, or on a copy of it. */
 export const twinQuery: YesNoQuery = yesNoQuery("twin", "incarnation", "isTwin");
 

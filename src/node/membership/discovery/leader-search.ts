@@ -18,6 +18,7 @@ import {
   encodeMembershipQuery,
   encodeMembershipResponse,
   leaderQuery,
+  otherClusterQuery,
 } from "../../frames/join-frames.ts";
 import { JOIN_RETRY_MS } from "../../limits.ts";
 
@@ -46,6 +47,8 @@ export class LeaderSearch implements PolledComponent {
     const sought = leaderQuery.decode(bytes);
     // A leader steps down without a quorum, and a follower forgets a leader that it does not hear from.
     if (sought !== undefined) return leaderQuery.respond(sought === identity.clusterId && raft?.leader !== undefined);
+    const asking = otherClusterQuery.decode(bytes);
+    if (asking !== undefined) return otherClusterQuery.respond(raft !== undefined && asking !== identity.clusterId);
     const query = decodeMembershipQuery(bytes);
     if (query === undefined) return undefined;
     const { clusterId, memberId, joinedIndex, peerAddress } = query;
