@@ -51,6 +51,9 @@ test("a password is one line of standard input, and the rest is left for the com
   assert.equal(await readPassword(world, "password"), "second");
   assert.equal(await text(world.stdin), "the rest\n");
   await assert.rejects(readPassword(world, "password"), { code: EXIT.usage, message: /expected the password on standard input/ });
+  assert.equal(await readPassword(createWorld(streamOf("\uFEFFmarked\r\n")), "password"), "marked");
+  for (const encoding of ["utf16le", "latin1"] as const)
+    await assert.rejects(readPassword(createWorld(Readable.from([Buffer.from("pä\n", encoding)])), "password"), /not UTF-8/);
   assert.equal(await readPassword(createWorld(streamOf("no end of line")), "password"), "no end of line");
   await assert.rejects(readPassword(createWorld(streamOf("x".repeat(5_000))), "password"), { message: /exceeds 4096 bytes/ });
 });

@@ -77,6 +77,7 @@ test("the advice of Engine.open() about bootstrapping and data directories leads
     { bootstrap: true },
   );
   await check({ peer }, /describe no cluster.*set `bootstrap` to true/, { bootstrap: true }, { join: [b] });
+  await check({ peer, name: "a", bootstrap: { a, b: "0.0.0.0:1" } }, /no cluster can ever form/, { bootstrap });
   await check({ peer, join: [a] }, /no cluster can ever form/, { join: [b] }, { join: undefined, bootstrap: true });
   await check(
     { peer, ifWiped: "replace" },

@@ -2,7 +2,7 @@
 import { readdirSync } from "node:fs";
 import { invalidArgument } from "../errors.ts";
 import { bestEffort } from "../host/best-effort.ts";
-import { isSameListener } from "../host/network/address.ts";
+import { isSameListener, isWildcard, parseMemberEndpoints } from "../host/network/address.ts";
 import { IDENTITY_FILE } from "../storage/identity-file.ts";
 import type { EngineOptions } from "./engine-options.ts";
 
@@ -34,6 +34,10 @@ export function checkNewCluster({ peer, bootstrap, bootstrapToken, join, discove
         "List a running member, or for the first member of a new cluster, " +
         `remove ${spell("join")} and set ${spell("bootstrap")} to true`,
     );
+  const addresses = Object.values(bootstrap === true ? {} : (bootstrap ?? {}));
+  const wildcard = addresses.find((each) => parseMemberEndpoints(each)!.some((at) => "host" in at && isWildcard(at.host)));
+  if (wildcard !== undefined && addresses.length > 1)
+    throw invalidArgument("bootstrap", `no member can advertise ${wildcard}, so no cluster can ever form; list its own address`);
   // With "replace", the cluster may exist already, and the list supplies the addresses to join.
   if (role === "learner" && bootstrap !== undefined && ifWiped !== "replace")
     throw invalidArgument(

@@ -60,7 +60,8 @@ export type JoinResponse =
   /** Redirect to the leader at this address. */
   | { readonly kind: "redirect"; readonly address: string }
   /** No decision yet, for example because there is no leader. */
-  | { readonly kind: "wait"; readonly reason?: string }
+  /** `isJoining` means that the responder has no cluster either, and waits to join one. */
+  | { readonly kind: "wait"; readonly reason?: string; readonly isJoining?: true }
   | { readonly kind: "rejected"; readonly reason: string };
 
 export function encodeJoinRequest(request: JoinRequest): Uint8Array {
@@ -150,9 +151,9 @@ export function encodeJoinResponse(response: JoinResponse): Uint8Array {
 }
 
 export function decodeJoinResponse(bytes: Uint8Array): JoinResponse | undefined {
-  const { kind, clusterId, id, index, initialBase, address, reason, lost } = decodeFields(bytes);
+  const { kind, clusterId, id, index, initialBase, address, reason, lost, isJoining } = decodeFields(bytes);
   if (kind === "lost") return isListOf(lost, MEMBERS_MAX, isText) ? { kind, lost } : undefined;
-  if (kind === "wait") return isText(reason) ? { kind, reason } : { kind };
+  if (kind === "wait") return isText(reason) ? { kind, reason } : isJoining === true ? { kind, isJoining } : { kind };
   if (kind === "redirect") return isText(address) ? { kind, address } : undefined;
   if (kind === "rejected") return isText(reason) ? { kind, reason } : undefined;
   const meta = parseSnapshotMeta(initialBase);

@@ -79,6 +79,9 @@ test("an import restores the bytes of an export, however it is chunked, and over
   assert.deepEqual(await dump(target), lines);
   assert.deepEqual([...(await target.get(BINARY))!.value], [...BINARY]);
   assert.deepEqual(await target.import('{"key":"l","value":"","lease":"01"}'), { ...none, skipped: 1 });
+  assert.deepEqual(await target.import(`\uFEFF${lines.join("").replaceAll("\n", "\r\n")}`), { ...none, unchanged: 3 });
+  for (const encoding of ["utf16le", "latin1"] as const)
+    await assert.rejects(target.import([Buffer.from('{"key":"k","value":"é"}', encoding)]), /line 1 is not UTF-8/);
   for (const line of ["{", "[]", '{"key":"","value":""}', '{"key":"k"}', '{"key":"k","value":{"base64":"!"}}'])
     await assert.rejects(target.import(`\n${line}`), { code: "INVALID_ARGUMENT", message: /line 2 must be/ });
 });

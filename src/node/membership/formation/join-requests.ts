@@ -115,6 +115,7 @@ export class JoinRequests implements PolledComponent {
   #decide(request: JoinRequest, isTrusted: boolean): JoinResponse {
     const { record, clusterId } = request;
     const { raft, identity, phase, environment, storage, wake } = this.#context;
+    if (identity.phase === "joining" && !request.isDiscovered) return { kind: "wait", isJoining: true };
     if (raft === undefined || phase !== "open") return { kind: "wait" };
     const { members } = raft.configuration;
     const existing = members.find(({ id, incarnation }) => id === record.id || incarnation === record.incarnation);

@@ -27,3 +27,18 @@ test("a joining node logs the problem of each address once, although they altern
   await until(() => attempts >= 6 && new Set(reasons).size >= 2);
   assert.deepEqual(reasons, [...new Set(reasons)]);
 });
+
+test("nodes that only list each other report that no cluster can form", async (context) => {
+  const join = (await freePorts(2)).map((port) => `127.0.0.1:${port}`);
+  const reasons: unknown[] = [];
+  for (const listen of join) {
+    const engine = await Engine.open({
+      dataDir: temporaryDirectory(),
+      peer: { listen },
+      join,
+      log: ({ fields }) => void reasons.push(fields["reason"]),
+    });
+    context.after(() => engine.close());
+  }
+  await until(() => reasons.some((reason) => /no cluster can form.*bootstrap: true/.test(String(reason))));
+});

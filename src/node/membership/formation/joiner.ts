@@ -2,6 +2,7 @@
  * A new node's side of the join protocol (join-requests.ts). It contacts all addresses at once, each at its own pace,
  * so that those of dead replicas do not delay the one that leads to the cluster.
  */
+import { spellerOf } from "../../../errors.ts";
 import { assert } from "../../../core/assert.ts";
 import { FEATURE_LEVEL, isSupportedLevel } from "../../../core/feature-levels.ts";
 import { nextBackoff } from "../../../host/time/backoff.ts";
@@ -33,6 +34,8 @@ interface Contact {
   waitMs?: number;
   timer: Timer | undefined;
   loggedReason?: string;
+  /** Whether its last response said that it waits to join too. */
+  isJoining?: boolean;
 }
 
 /** Repeats the join request until the cluster admits this node. */
@@ -111,7 +114,10 @@ export class Joiner {
     const { heartbeatMs } = options;
     const { address } = contact;
     const now = environment.clock.now();
-    this.#peerProblems.onJoinAttempt(address, response === undefined ? problem : describeObstacle(response));
+    contact.isJoining = response?.kind === "wait" && response.isJoining === true;
+    const deadlock = this.#describeDeadlock(now);
+    this.#peerProblems.onJoinAttempt(address, response === undefined ? problem : (deadlock ?? describeObstacle(response)));
+    if (deadlock !== undefined) this.#logReason(contact, deadlock.message);
     if (response !== undefined) this.#respondedAt = now;
     switch (response?.kind) {
       case "joined": {
@@ -149,6 +155,16 @@ export class Joiner {
         this.#retryIn(contact, contact.backoffMs);
       }
     }
+  }
+
+  /** Members that all list each other would wait in silence. At first, a contact may be about to be admitted. */
+  #describeDeadlock(now: number): ConnectionProblem | undefined {
+    if (now <= this.#startedAt + JOIN_REJECTED_RETRY_MS || !this.#contacts.every(({ isJoining }) => isJoining)) return undefined;
+    const spell = spellerOf(this.#context.options);
+    return otherProblem(
+      `every address in ${spell("join")} is itself waiting to join, so no cluster can form unless one of them lists a member. ` +
+        `For a new cluster, start one member on an empty directory with ${spell("bootstrap", true)} instead of ${spell("join")}`,
+    );
   }
 
   #retryIn(contact: Contact, delayMs: number, address = contact.origin): void {
