@@ -586,14 +586,12 @@ export function rejectUnknownOptions(options: object, known: ReadonlySet<string>
 }
 
 /** `key` is empty if unknown. The message lists the first three issues. */
-export function invalidValue(key: string, issues: readonly ValueIssue[]): EngineError<"INVALID_VALUE"> {
+export function invalidValue(key: string, issues: readonly ValueIssue[], subject = "value"): EngineError<"INVALID_VALUE"> {
   const descriptions = issues
     .slice(0, 3)
     .map(({ message, path = [] }) => (path.length > 0 ? `${path.map(String).join(".")}: ` : "") + message);
-  return new EngineError("INVALID_VALUE", `the value of ${key === "" ? "a key" : key} is invalid: ${descriptions.join("; ")}`, {
-    key,
-    issues,
-  });
+  const message = `the ${subject} of ${key === "" ? "a key" : key} is invalid: ${descriptions.join("; ")}`;
+  return new EngineError("INVALID_VALUE", message, { key, issues });
 }
 
 /**

@@ -406,6 +406,5 @@ function shareTimeout(calls: readonly Call[], now: number): number | undefined {
 }
 
 function invalidInputError(command: string, issues: Parameters<typeof invalidValue>[1]): EngineError {
-  const { message, details } = invalidValue(command, issues);
-  return new EngineError("INVALID_VALUE", message.replace("the value of", "the input of"), details);
+  return invalidValue(command, issues, "input");
 }
