@@ -35,11 +35,11 @@ export const PROCESS_TESTS: readonly string[] = [
   "test/integration/shar",
   "src/cli/child-command",
   "src/cli/commands/snapshot-save.integration",
-  "src/cli/program.commands",
+  "test/cli/program.commands",
   "src/cli/serve/server-log",
   "src/cli/start-error",
   "src/client/auth/passwords.test",
-  "src/engine/options/bootstrap.test",
+  "src/options/bootstrap.test",
   "src/storage/data-directory-lock",
   "src/storage/thread/disk-thread",
 ];

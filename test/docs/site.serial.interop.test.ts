@@ -69,8 +69,8 @@ async function checkFiles(context: TestContext): Promise<void> {
       ["client/primitives", "Primitives", "client"],
       ["features/api", "Features", "client"],
       ["engine/engine", "Engine", "engine"],
-      ["engine/options/engine-options", "EngineOptions", "openoptions"],
-      ["engine/options/engine-options", "LimitOptions", "limitoptions"],
+      ["options/engine-options", "EngineOptions", "openoptions"],
+      ["options/engine-options", "LimitOptions", "limitoptions"],
     ]) {
       const body = readText(`src/${source}.ts`).split(`export interface ${declaration} `)[1]!.split("\n}")[0]!;
       const members = [...body.matchAll(/^ {2}(?:readonly )?(\w+)[?(:<]/gm)];
