@@ -1,9 +1,11 @@
 /**
- * Runs a state machine under the nemesis, while a deployment moves its processes through three versions.
+ * Runs a state machine under the nemesis, while a deployment moves its processes through three versions, and from
+ * format 1 to format 2.
  *
  * Each command appends a unique ID to a list, so the final list is the order of all commands. Every result and query
  * names a position in it, which makes linearizability a matter of comparing positions with the times of the calls.
  */
+import { scopeOf } from "../../src/client/scope/scope.ts";
 import { EngineError } from "../../src/errors.ts";
 import { preloadInspection } from "../../src/engine/feature-metrics.ts";
 import type { DefinedMachine, Machine } from "../../src/features/machines/api.ts";
@@ -75,11 +77,12 @@ class MachineSimulation {
       ...profile,
     });
     const { nodes, clockDrift, segmentBytes, electionTimeoutMs, heartbeatMs, minSnapshotLogBytes } = plan;
-    // With so little history, a process that was paused or cut off has to load a snapshot.
+    // With so little history and space for retained entries, a process that was paused or cut off has to load a snapshot.
     const engine = {
       electionTimeoutMs,
       heartbeatMs,
       leaseTtlMs: 2_000,
+      limits: { maxDataBytes: 1 << 20 },
       history: { minRevisions: 10, maxRevisions: 40 },
       log: () => {},
     };
@@ -119,6 +122,7 @@ class MachineSimulation {
   /** Replaces its handle whenever a version is deployed, after a delay of its own. */
   async #runProcess(node: FaultyNode): Promise<void> {
     const { name, boot, process, engine } = node;
+    scopeOf(engine!).host.featureLevel = () => Math.min(this.#deployed, 2);
     const random = this.#cluster.random.split(`machine ${name} ${boot}`);
     const sleep = (ms: number): Promise<void> => new Promise((resolve) => process!.applicationClock.setTimer(ms, resolve));
     for (;;) {
