@@ -70,7 +70,7 @@ const readPlacement = ({ revision, counter }: ResultReader): Placement => ({ rev
 export class InternalCalls {
   readonly context: SenderContext;
   /** Set if the caller may read the node's memory, which a user or a remote client may not. */
-  reads: Pick<LocalReads, "readLeased" | "sharesMemory"> | undefined;
+  reads: Pick<LocalReads, "readLeased" | "peekRecord" | "sharesMemory"> | undefined;
   /** Undefined for engine.as(), whose reads are authorized one by one. */
   copies: RecordCopies | undefined;
   /** Puts a key, and counts the others that have the same prefix up to its last slash. */

@@ -57,7 +57,7 @@ export class LocalReads {
    * node is in another process.
    */
   shared: SharedTableReader | undefined;
-  /** The node's unversioned records, once it has held a read lease. */
+  /** The node's unversioned records, once it has held a read lease or has a state machine. */
   sharedRecords: Readonly<Record<RecordTableName, SharedTableReader | undefined>> = { records: undefined, evictable: undefined };
   /** Once this process has taken over the node, returns the reads of the engine that runs it, whose memory this one shares. */
   ofMember: (() => LocalReads | undefined) | undefined;
@@ -159,6 +159,12 @@ export class LocalReads {
     const hit = this.shared !== undefined && this.#canReadShared(consistency, 0) ? this.shared.get(key) : "retry";
     if (hit !== "retry") this.sharedReadCount++;
     return hit;
+  }
+
+  /** Like peek(), for an unversioned record, which it reads under the same conditions as a key. */
+  peekRecord(key: Uint8Array, consistency: Consistency): SharedHit | undefined | "retry" {
+    const { records } = this.#memory.sharedRecords;
+    return records !== undefined && this.#canReadShared(consistency, 0) ? records.get(key) : "retry";
   }
 
   /**

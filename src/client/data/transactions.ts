@@ -146,7 +146,7 @@ function readOpResults(ops: readonly TxnCommandOp[], reader: OpResultReader): re
       case "delete":
         return { deleted: reader.number, revision, prevKvs: reader.kvs().map(createKeyValue) };
       case "record":
-        if (reader.number > 0) return reader.number;
+        if (op.command.kind === "appendEntry") return reader.kv()?.key;
         return { id: "id" in op.command ? decodeText(reader.kv()?.key ?? op.command.id) : undefined, added: reader.succeeded };
       case "range": {
         const createKv = op.request.keysOnly ? createKeyMeta : createKeyValue;

@@ -249,6 +249,8 @@ export class KvState implements ReplicatedState {
     const isFinished = kv.step(maxRecords);
     if (!isFinished) return false;
     this.leaseClients.onEntryEnd();
+    // The queries of state machines read the ends of their logs, which needs no read lease.
+    if (kv.data.machineManifests.size > 0 && !kv.unversioned.hasStaleClocks) this.#shareRecords("records", kv.unversioned);
     this.#sharedTables.records?.publish(kv.unversioned.sequence);
     this.#sharedTables.evictable?.publish(kv.data.evictable.sequence);
     return true;

@@ -46,7 +46,7 @@ export interface RecordDeclaration<Command, Result> extends CommandTraits {
   isValid?(command: Command): boolean;
   /** Set if the result can be longer than the command. Returns its maximum size. */
   resultBytes?(command: Command): number;
-  /** Set if a transaction may contain it. Its result there is the ID of an existing record, of at most `idBytes`, or nothing. */
+  /** Set if a transaction may contain it. Its result there is nothing, or at most `idBytes`, such as the ID of a record. */
   readonly inTxn?: {
     accepts(command: Command): boolean;
     idBytes(command: Command): number;

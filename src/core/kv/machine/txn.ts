@@ -307,7 +307,7 @@ export class TxnExecutor implements PreviousSink {
       writeUnpackedKv(this.#results, { ...kv, lease: undefined });
       this.#resultItems++;
     }
-    this.#closeResult(outcome === true ? OP_RESULT_SUCCEEDED : 0, typeof outcome === "number" ? outcome : 0);
+    this.#closeResult(outcome === true ? OP_RESULT_SUCCEEDED : 0, 0);
   }
 
   #checkRange(request: RangeRequest): void {

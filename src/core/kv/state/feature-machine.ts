@@ -72,8 +72,8 @@ export interface TxnMachine<Command extends RecordCommand = RecordCommand> {
   checkInTxn(prefix: Uint8Array, command: Command): CommandRejection | undefined;
   /** Returns what the command counts toward user and prefix limits, and a key that they apply to. */
   growthInTxn(prefix: Uint8Array, command: Command): (StorageUsage & { readonly key: Uint8Array }) | undefined;
-  /** Returns whether the command had an effect, the ID of the existing record that has absorbed it, or a positive number. */
-  runInTxn(prefix: Uint8Array, command: Command): boolean | Uint8Array | number;
+  /** Returns whether the command had an effect, or bytes such as the ID of the existing record that has absorbed it. */
+  runInTxn(prefix: Uint8Array, command: Command): boolean | Uint8Array;
   /** Follows the last operation of a transaction that has run. */
   endTxn?(): void;
 }

@@ -24,6 +24,11 @@ export class SuffixIndex {
     this.#table = table;
   }
 
+  /** It may count keys that have been deleted. */
+  get size(): number {
+    return this.#keys.size;
+  }
+
   /** The iterator stays valid while keys are added and removed. */
   values(): Iterable<string> {
     return this.#keys;

@@ -246,6 +246,10 @@ export class CommandQueue {
     call.command = undefined;
   }
 
+  get isSending(): boolean {
+    return this.#isFlushScheduled || this.lastSent.revision === Number.POSITIVE_INFINITY;
+  }
+
   flushSoon(): void {
     if (this.#isFlushScheduled || this.#batch !== undefined || this.#queued.length === 0) return;
     this.#isFlushScheduled = true;
@@ -255,10 +259,9 @@ export class CommandQueue {
   readonly #flush = (): void => {
     this.#isFlushScheduled = false;
     const replica = this.#host.sender();
-    if (replica === undefined || this.#batch !== undefined) return;
     const { log, waits } = this.#runtime;
-    const calls = this.#takeBatch(replica.rules!);
-    if (calls.length === 0) return;
+    const calls = replica === undefined || this.#batch !== undefined ? [] : this.#takeBatch(replica.rules!);
+    if (replica === undefined || calls.length === 0) return waits.notify();
     for (const call of calls) call.isSent = true;
     const timeoutMs = shareTimeout(calls, waits.now);
     const { version, revision, format } = replica.position;
@@ -285,6 +288,7 @@ export class CommandQueue {
       if (this.#batch === batch) this.onApplied(undefined);
     } catch (error) {
       sent.revision = 0;
+      waits.notify();
       this.#failBatch(batch, asEngineError(error));
     }
   }

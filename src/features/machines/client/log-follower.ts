@@ -28,6 +28,8 @@ import { decodeSnapshot } from "./snapshot-contents.ts";
 const COMMANDS_PER_CLOCK_READ = 8;
 /** How long a poll of the log waits for an entry. */
 const POLL_WAIT_MS = 30_000;
+/** How long the only writer waits for its next entry, before it polls for those of others after all. */
+const OWN_ENTRY_WAIT_MS = 50;
 /** About what an entry takes in the store beside its value. */
 const ENTRY_OVERHEAD_BYTES = 256;
 /** A retry is unlikely to come later than this. */
@@ -46,6 +48,8 @@ export interface FollowerListener {
   takeDecoded(key: string): DecodedEntry | undefined;
   /** Returns whether this process has sent the entry, and waits for its outcomes. */
   awaitsEntry(key: string): boolean;
+  /** Returns whether a batch is about to be sent, or has not been committed yet. */
+  isSending(): boolean;
   /** `outcomes` is undefined if the entry had no effect, because it was made for another version. */
   onOwnEntry(outcomes: readonly MachineOutcome[] | undefined, revision: Revision): void;
   onApplied(revision: Revision): void;
@@ -276,10 +280,11 @@ export class LogFollower {
   async #followRecords(replica: MachineReplica): Promise<never> {
     const { log, host, stopped } = this.#runtime;
     const options = { consistency: "eventual", waitMs: POLL_WAIT_MS, signal: stopped.signal } as const;
-    for (;;) {
+    for (let isOnlyWriter = false; ;) {
+      const own: StoredEntry | undefined = isOnlyWriter ? await this.#awaitOwnEntry() : undefined;
       let entries: readonly StoredEntry[] = [];
       try {
-        ({ entries } = await log.readPage(this.#lastRecord, options));
+        entries = own === undefined ? (await log.readPage(this.#lastRecord, options)).entries : [own];
       } catch (error) {
         if (!isOutage(error) || stopped.isCancelled()) throw error;
         await stopped.sleep(host.clock, MACHINE_BACKOFF_MS_MIN);
@@ -288,7 +293,18 @@ export class LogFollower {
         const applying = this.#apply(replica, entry);
         if (applying !== undefined) await applying;
       }
+      isOnlyWriter = entries.length > 0 && entries.every(({ key }) => key.includes(log.session));
     }
+  }
+
+  /** Resolves with this process's next entry, if none of another precedes it. That saves a poll, a third of the cost. */
+  async #awaitOwnEntry(): Promise<StoredEntry | undefined> {
+    const { log, waits } = this.#runtime;
+    // The callers that the last entry has settled make their next calls meanwhile.
+    await this.#runtime.nextIteration();
+    const isOver = (): boolean => (log.ownEntry?.revision ?? 0) > this.#lastRecord || !this.#listener.isSending();
+    await waits.until(isOver, OWN_ENTRY_WAIT_MS).catch(() => {});
+    return log.ownEntry?.previousRevision === this.#lastRecord ? log.ownEntry : undefined;
   }
 
   async #load(): Promise<{ readonly replica: MachineReplica; readonly revision: Revision }> {
@@ -308,6 +324,8 @@ export class LogFollower {
     counts.loads++;
     Object.assign(this.last, NO_ENTRIES);
     this.lastCheck = this.split = undefined;
+    // After a restore, it may be one that the log has lost.
+    log.ownEntry = undefined;
     this.#lastRecord = manifest.format === 1 ? log.createdAt : replica.position.revision;
     await this.#replay(replica, tail);
     if (replica.position.format !== manifest.format)

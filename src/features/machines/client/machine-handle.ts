@@ -107,6 +107,7 @@ class MachineHandle {
     this.#follower = new LogFollower(runtime, this.#registry, this.#feed, {
       takeDecoded: (key) => this.#queue.takeDecoded(key),
       awaitsEntry: (key) => this.#queue.awaitsEntry(key),
+      isSending: () => this.#queue.isSending,
       onOwnEntry: (outcomes, revision) =>
         outcomes !== undefined && this.#follower.needsConfirmation
           ? this.#queue.hold(outcomes, revision)

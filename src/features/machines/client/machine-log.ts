@@ -14,12 +14,16 @@ import type { Comparison, Op } from "../../../client/transaction.ts";
 import { ByteReader } from "../../../core/byte-reader.ts";
 import { mapKey, mapKeyToBytes } from "../../../core/bytes.ts";
 import type { Codec } from "../../../core/kv/declarations/layout.ts";
+import { HEADER_BYTES, recordKey } from "../../../core/kv/unversioned/record-format.ts";
 import { EngineError } from "../../../errors.ts";
 import { randomSecret } from "../../../host/random.ts";
+import type { Consistency } from "../../../protocol/public-types.ts";
 import { LOG_HEAD, LOG_PAGE, type LogHead, type LogLookup } from "../commands/log-queries.ts";
+import { APPEND_RESULT } from "../commands/machine-log-command.ts";
 import { MACHINE_TIME_REFRESH_MS } from "../limits.ts";
 import { encodeLogEntry, machineNotFoundError, packValue, sortableNumber } from "../format.ts";
 import type { MachineFormat, MachineKeys, MachineLogEntry } from "../format.ts";
+import { LOG_FIELDS, TAG_LOG } from "../state/log-records.ts";
 
 /** The local clock is used as long as it is this close to the timestamps of the cluster. */
 const CLOCK_TOLERANCE_MS = 1_000;
@@ -46,7 +50,7 @@ export interface AppendOptions extends CallOptions {
   readonly also?: readonly Op[];
 }
 
-/** Both are 0 if there is no machine. */
+/** Both are 0 if there is no machine, or if a stale read finds none. */
 type Head = Pick<LogHead, "createdAt" | "lastRevision">;
 
 function headOfKey(kv: KeyValue | undefined): Head {
@@ -76,11 +80,15 @@ export class MachineLog {
   readonly session: string;
   /** The revision at which the machine was created, which tells it from a later one of the same name. */
   createdAt: Revision = 0;
+  /** The last entry of format 2 that this handle has appended, and the revision that it follows. */
+  ownEntry: (StoredEntry & { readonly previousRevision: Revision }) | undefined;
   readonly #host: FeatureHost;
   readonly #calls: InternalCalls;
   readonly #prefix: Uint8Array;
+  readonly #recordKey: Uint8Array;
   /** The read that the queries without options share, until it is sent. */
   #nextHead: Promise<LogHead> | undefined;
+  readonly #reader = new ByteReader();
   #sequence = 0;
   /** The cluster's time minus the monotonic clock. A process with a wrong clock must not move the machine's time for good. */
   #timeOffsetMs: number;
@@ -92,6 +100,7 @@ export class MachineLog {
     this.client = rootClient;
     this.#calls = internalCalls;
     this.#prefix = new TextEncoder().encode(keys.prefix);
+    this.#recordKey = recordKey(this.#prefix, TAG_LOG).slice();
     this.keys = keys;
     this.session = randomSecret(host.random);
     this.#host = host;
@@ -140,8 +149,12 @@ export class MachineLog {
       : this.#calls.runInTxn({ compare, success }, this.#prefix, command, { signal, timeoutMs }));
     if (!succeeded) return undefined;
     if (needsTime) void this.refreshTime(storeRevision, sentAt);
-    const revision = format === 1 ? storeRevision : results.at(-1);
-    return typeof revision === "number" ? { revision, storeRevision } : undefined;
+    if (format === 1) return { revision: storeRevision, storeRevision };
+    const result = results.at(-1) as Uint8Array | undefined;
+    if (result === undefined) return undefined;
+    const { revision, previousRevision } = APPEND_RESULT.read(this.#reader.open(result));
+    this.ownEntry = { key, value, revision, storeRevision, previousRevision };
+    return { revision, storeRevision };
   }
 
   /** Returns the entries of format 2 that follow `after`, or the first of them. Rejects with COMPACTED if they are gone. */
@@ -175,12 +188,27 @@ export class MachineLog {
     if (format === 1) return this.client.get(this.keys.head, options).then(headOfKey);
     const { consistency, maxStalenessMs } = this.#calls.context.checkRead(options, READ_OPTIONS);
     const { signal, timeoutMs } = options;
+    const peeked = maxStalenessMs === undefined ? this.#peekHead(consistency, options) : undefined;
+    if (peeked !== undefined) return peeked;
     const read = { consistency, freshness: { maxStalenessMs }, signal, timeoutMs };
     if ((options.consistency ?? maxStalenessMs ?? signal ?? timeoutMs) !== undefined) return this.#lookUpHead(read);
     return (this.#nextHead ??= Promise.resolve().then(() => {
       this.#nextHead = undefined;
       return this.#lookUpHead(read);
     }));
+  }
+
+  /** Returns undefined unless shared memory has the log's record, and may be read. */
+  #peekHead(consistency: Consistency, options: ReadOptions): Promise<Head> | undefined {
+    const hit = this.#calls.reads?.peekRecord(this.#recordKey, consistency);
+    if (hit === undefined || hit === "retry") return undefined;
+    const reader = this.#reader.open(hit.value);
+    reader.skip(HEADER_BYTES);
+    const head = LOG_FIELDS.read(reader);
+    // The record outlasts a machine whose keys have been deleted.
+    return this.client
+      .get(this.keys.head, options)
+      .then((kv) => (kv?.createRevision === head.createdAt ? head : headOfKey(undefined)));
   }
 
   /** Like readHead(), but linearizable regardless of the client's settings. */

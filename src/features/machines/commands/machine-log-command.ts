@@ -1,9 +1,9 @@
 /** The commands on the log of a machine in format 2. They occur only in transactions, whose comparisons guard them. */
 import type { CommandSetDeclaration } from "../../../core/kv/declarations/command-set.ts";
-import { bytesField, integerField } from "../../../core/kv/declarations/layout.ts";
+import { bytesField, codecOf, integerField, type Codec } from "../../../core/kv/declarations/layout.ts";
 import { COMMAND_BYTES_MAX, RECORD_NAME_BYTES_MAX, UNVERSIONED_RECORD_OVERHEAD_BYTES } from "../../../core/limits.ts";
 
-/** Its result is the entry's revision. It has no effect if the machine does not exist. */
+/** Its result is an AppendResult. It has none, and no effect, if the machine does not exist. */
 export interface AppendEntryCommand {
   readonly kind: "appendEntry";
   /** Unique in the log. */
@@ -11,6 +11,12 @@ export interface AppendEntryCommand {
   readonly value: Uint8Array;
   /** Unless it is 0, the command has no effect if the log has an entry after this revision. */
   readonly lastRevision: number;
+}
+
+export interface AppendResult {
+  readonly revision: number;
+  /** That of the entry before, or the machine's creation. */
+  readonly previousRevision: number;
 }
 
 /** Lets the entries that a snapshot covers expire, or all of them if the machine does not exist. */
@@ -26,11 +32,13 @@ export type MachineLogCommand = AppendEntryCommand | TrimLogCommand;
 export type MachineLogResults = Readonly<Record<MachineLogCommand["kind"], undefined>>;
 
 const REVISION = integerField(0);
+export const APPEND_RESULT: Codec<AppendResult> = codecOf<AppendResult>({ revision: REVISION, previousRevision: REVISION });
+const APPEND_RESULT_BYTES = 16;
 const COMMON = {
   featureLevel: 2,
   result: () => undefined,
   permissions: "write",
-  inTxn: { accepts: () => true, idBytes: () => 0 },
+  inTxn: { accepts: () => true, idBytes: () => APPEND_RESULT_BYTES },
 } as const;
 
 export const MACHINE_LOG_COMMANDS: CommandSetDeclaration<MachineLogCommand, MachineLogResults> = {

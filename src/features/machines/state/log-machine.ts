@@ -6,7 +6,7 @@
  *
  * Entries that a snapshot covers are retained for a while, so that a process that is a little behind need not reload.
  */
-import { mapKey, mapKeyToBytes } from "../../../core/bytes.ts";
+import { ByteWriter, mapKeyToBytes } from "../../../core/bytes.ts";
 import { MACHINE_HEAD_NAME } from "../../../core/feature-keys.ts";
 import type { FeatureMachine, RecordContext, TxnMachine } from "../../../core/kv/state/feature-machine.ts";
 import { findLimitExcess } from "../../../core/kv/state/usage-counters.ts";
@@ -15,7 +15,7 @@ import { firstListOf } from "../../../core/kv/unversioned/expiring-entries.ts";
 import * as format from "../../../core/kv/unversioned/record-format.ts";
 import type { UnversionedStore } from "../../../core/kv/unversioned/unversioned-store.ts";
 import { PAGE_ENTRIES_MAX, type EntriesLookup, type LogHead, type LogPage, type EntryRecord } from "../commands/log-queries.ts";
-import type { AppendEntryCommand, MachineLogCommand } from "../commands/machine-log-command.ts";
+import { APPEND_RESULT, type AppendEntryCommand, type MachineLogCommand } from "../commands/machine-log-command.ts";
 import { ENTRY_VALUE_OFFSET, LOG_FIELDS, openEntry, TAG_ENTRY, TAG_LOG, TYPE_ENTRY, TYPE_LOG } from "./log-records.ts";
 import type { LogFields } from "./log-records.ts";
 
@@ -30,11 +30,13 @@ const RETAINED_QUOTA_SHARE: number = 1 / 16;
 const EXPIRY_STEP_ENTRIES = 128;
 /** A page ends with the entry that reaches this size. */
 const PAGE_BYTES = 1 << 20;
+const HEAD_NAME = mapKeyToBytes(MACHINE_HEAD_NAME);
 
 interface Log extends LogFields {
   /** The ID of the prefix, or 0 if it has no record. */
   readonly id: number;
-  readonly isStale: boolean;
+  /** When its timer is due, if it has one. */
+  readonly dueAt: number | undefined;
 }
 
 export class LogMachine implements FeatureMachine<MachineLogCommand>, TxnMachine<MachineLogCommand> {
@@ -44,6 +46,7 @@ export class LogMachine implements FeatureMachine<MachineLogCommand>, TxnMachine
   onAppended: ((prefix: Uint8Array) => void) | undefined;
   readonly #context: RecordContext;
   readonly #records: UnversionedStore;
+  readonly #writer = new ByteWriter(1_024, true);
 
   constructor(context: RecordContext) {
     this.#context = context;
@@ -62,31 +65,33 @@ export class LogMachine implements FeatureMachine<MachineLogCommand>, TxnMachine
     return { key, keys: 1, bytes: key.length + ENTRY_VALUE_OFFSET + command.value.length };
   }
 
-  runInTxn(prefix: Uint8Array, command: MachineLogCommand): boolean | number {
+  runInTxn(prefix: Uint8Array, command: MachineLogCommand): boolean | Uint8Array {
     const log = this.#read(prefix);
     if (command.kind === "appendEntry") return this.#append(prefix, log, command);
     if (log.id === 0) return false;
-    const snapshotRevision = Math.max(log.snapshotRevision, Math.min(command.snapshotRevision, this.#lastRevisionOf(log)));
-    this.#write(prefix, { ...log, snapshotRevision, appliedRevision: command.appliedRevision }, this.#context.windowMs);
+    const snapshotRevision = Math.max(log.snapshotRevision, Math.min(command.snapshotRevision, log.lastRevision));
+    this.#write(prefix, { ...log, snapshotRevision, appliedRevision: command.appliedRevision, dueAt: this.#context.windowMs });
     return true;
   }
 
-  #append(prefix: Uint8Array, log: Log, { name, value, lastRevision: expected }: AppendEntryCommand): false | number {
+  #append(prefix: Uint8Array, log: Log, { name, value, lastRevision: expected }: AppendEntryCommand): false | Uint8Array {
     const records = this.#records;
     const { revision: storeRevision, windowMs } = this.#context;
-    const lastRevision = this.#lastRevisionOf(log);
+    const { lastRevision } = log;
     if (log.createdAt === 0 || (expected > 0 && lastRevision > expected)) return false;
     if (records.find(format.recordKey(prefix, TAG_ENTRY, name)) !== 0) return false;
     const id = log.id || records.createPrefixId();
-    if (log.isStale) this.#write(prefix, { ...log, id }, log.id === 0 ? undefined : windowMs);
     const rank = Math.max(lastRevision, log.orphanedThrough, storeRevision, records.sequence) + 1;
     const writer = format.beginRecord({ type: TYPE_ENTRY, flags: 0, extraBytes: 0, list: firstListOf(id), rank, tiebreak: 0 });
     writer.f64(storeRevision + 1);
     writer.f64(windowMs);
     writer.raw(value);
     records.put(format.recordKey(prefix, TAG_ENTRY, name), writer.written());
+    this.#write(prefix, { ...log, id, lastRevision: rank });
     this.onAppended?.(prefix);
-    return rank;
+    this.#writer.length = 0;
+    APPEND_RESULT.write(this.#writer, { revision: rank, previousRevision: lastRevision });
+    return this.#writer.written();
   }
 
   onTimer(ref: RecordRef): void {
@@ -114,7 +119,7 @@ export class LogMachine implements FeatureMachine<MachineLogCommand>, TxnMachine
       }
       records.delete(first);
     }
-    this.#write(prefix, { ...log, expiredThrough }, dueAt);
+    this.#write(prefix, { ...log, expiredThrough, dueAt });
   }
 
   /** Retention must not be what makes a write fail, so it also stops at half of a user's or a prefix's limit. */
@@ -133,7 +138,7 @@ export class LogMachine implements FeatureMachine<MachineLogCommand>, TxnMachine
     const first = Math.max(countAfter ?? 0, log.orphanedThrough) + 1;
     const entries = log.id === 0 || countAfter === undefined ? 0 : this.#records.countRank(list, first, Number.POSITIVE_INFINITY);
     const bytes = log.id === 0 ? 0 : this.#records.bytesOf(list);
-    return { createdAt: log.createdAt, lastRevision: this.#lastRevisionOf(log), entries, bytes };
+    return { createdAt: log.createdAt, lastRevision: log.lastRevision, entries, bytes };
   }
 
   /** The entries are views, which are valid until the next write. */
@@ -141,7 +146,7 @@ export class LogMachine implements FeatureMachine<MachineLogCommand>, TxnMachine
     const records = this.#records;
     const log = this.#read(prefix);
     const list = firstListOf(log.id);
-    const lastRevision = this.#lastRevisionOf(log);
+    const { lastRevision } = log;
     const entries: EntryRecord[] = [];
     if (lastRevision < after || log.createdAt !== createdAt) {
       // A member that has yet to apply an entry is below its revision. After a restore that lacks the entry, it is above.
@@ -149,9 +154,10 @@ export class LogMachine implements FeatureMachine<MachineLogCommand>, TxnMachine
       const isBehind = log.createdAt === createdAt ? Math.max(revision, records.sequence) < after : revision < createdAt;
       return { isLost: !isBehind, lastRevision, entries };
     }
-    const isLost = after !== log.expiredThrough && (log.id === 0 || records.countRank(list, after) === 0);
+    const isLost =
+      after !== lastRevision && after !== log.expiredThrough && (log.id === 0 || records.countRank(list, after) === 0);
     let revision = Math.max(after, log.orphanedThrough);
-    for (let bytes = 0, ref; !isLost && log.id > 0 && bytes < PAGE_BYTES && entries.length < maxEntries;) {
+    for (let bytes = 0, ref; !isLost && revision < lastRevision && bytes < PAGE_BYTES && entries.length < maxEntries;) {
       if ((ref = records.seek(list, revision + 1)) === 0) break;
       entries.push(this.#entryOf(prefix, ref));
       revision = entries.at(-1)!.revision;
@@ -178,31 +184,29 @@ export class LogMachine implements FeatureMachine<MachineLogCommand>, TxnMachine
     return { name, revision, storeRevision, value: records.value(ref).subarray(ENTRY_VALUE_OFFSET) };
   }
 
-  #lastRevisionOf({ id, orphanedThrough, expiredThrough }: Log): number {
-    const revision = this.#lastRankOf(id);
-    return revision > orphanedThrough ? revision : expiredThrough;
-  }
-
-  #lastRankOf(id: number): number {
-    const ref = id === 0 ? 0 : this.#records.last(firstListOf(id));
-    return ref === 0 ? 0 : this.#records.header(ref).rank;
-  }
-
-  /** Returns the log of the machine that the head key identifies. Its record is stale if it is missing, or another machine's. */
+  /** Returns the log of the machine that the head key identifies. If the record is that of another, its entries are orphaned. */
   #read(prefix: Uint8Array): Log {
     const { data } = this.#context;
-    const head = data.live(mapKeyToBytes(mapKey(prefix) + MACHINE_HEAD_NAME));
+    const writer = this.#writer;
+    writer.length = 0;
+    writer.raw(prefix);
+    writer.raw(HEAD_NAME);
+    const head = data.live(writer.written());
     const createdAt = head === 0 ? 0 : data.table.createRevision(head);
     const ref = this.#records.find(format.recordKey(prefix, TAG_LOG));
     const reader = ref === 0 ? undefined : this.#records.read(ref);
-    const id = reader === undefined ? 0 : format.openRecord(reader).tiebreak;
-    const state = reader && LOG_FIELDS.read(reader);
-    if (createdAt > 0 && state?.createdAt === createdAt) return { id, isStale: false, ...state };
-    const empty = { expiredThrough: createdAt, snapshotRevision: 0, appliedRevision: 0 };
-    return { id, isStale: true, createdAt, orphanedThrough: this.#lastRankOf(id), ...empty };
+    const header = reader && format.openRecord(reader);
+    const fields = reader && LOG_FIELDS.read(reader);
+    const id = header?.tiebreak ?? 0;
+    if (createdAt > 0 && fields?.createdAt === createdAt)
+      return { id, dueAt: header!.list === format.NO_LIST ? undefined : header!.rank, ...fields };
+    const orphanedThrough = Math.max(fields?.lastRevision ?? 0, fields?.orphanedThrough ?? 0);
+    const empty = { lastRevision: createdAt, expiredThrough: createdAt, snapshotRevision: 0, appliedRevision: 0 };
+    return { id, dueAt: header && this.#context.windowMs, createdAt, orphanedThrough, ...empty };
   }
 
-  #write(prefix: Uint8Array, log: Log, dueAt: number | undefined): void {
+  #write(prefix: Uint8Array, log: Log): void {
+    const { dueAt } = log;
     const list = dueAt === undefined ? format.NO_LIST : format.WINDOW_TIMERS;
     const writer = format.beginRecord({ type: TYPE_LOG, flags: 0, extraBytes: 0, list, rank: dueAt ?? 0, tiebreak: log.id });
     LOG_FIELDS.write(writer, log);

@@ -21,6 +21,8 @@ export const ENTRY_VALUE_OFFSET: number = format.HEADER_BYTES + 16;
 export interface LogFields {
   /** The create revision of the machine's head key. */
   readonly createdAt: number;
+  /** The last entry, or else `createdAt`. A query reads it from shared memory. */
+  readonly lastRevision: number;
   /** The entries up to this revision are those of a deleted machine with the same name. */
   readonly orphanedThrough: number;
   /** The last entry that has expired, or else `createdAt`. */
@@ -34,6 +36,7 @@ const COUNT = integerField(0);
 
 export const LOG_FIELDS: Codec<LogFields> = codecOf<LogFields>({
   createdAt: COUNT,
+  lastRevision: COUNT,
   orphanedThrough: COUNT,
   expiredThrough: COUNT,
   snapshotRevision: COUNT,
