@@ -108,7 +108,8 @@ export function findBucketProblem(text: unknown): string | undefined {
     !URL.canParse(text) ||
     /%(?![0-9a-f]{2})|%2f|#/i.test(text.split("?")[0]!)
   )
-    return /@|password/i.test(text) ? expected : `${expected}, got ${describeValue(text)}`;
+    // Long text that is neither a URL nor a path may be the key, given in the wrong variable.
+    return /@|password|^(?!\/)[^:]{32,}$/i.test(text) ? expected : `${expected}, got ${describeValue(text)}`;
   const { protocol, searchParams } = new URL(text);
   for (const [name, value] of searchParams) {
     if (protocol === "file:") return "a file: URL has no parameters";

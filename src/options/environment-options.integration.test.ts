@@ -174,6 +174,7 @@ test("etcd's names are the only aliases, and ours override them with a warning",
   for (const { limits, heartbeatMs } of [await complete({ env, log }), served])
     assert.deepEqual([limits?.maxDataBytes, heartbeatMs], [5_000, 50]);
   assert.deepEqual(warnings, ["D_ENGINE_HEARTBEAT_INTERVAL is ignored, because D_ENGINE_HEARTBEAT is set too"]);
+  assert.equal(loadConfig(serve.parseLine([]).line, env).notices[0]?.text, warnings[0]);
   await assert.rejects(complete({ env: { D_ENGINE_LISTEN_PEER_URLS: "a" } }), /D_ENGINE_LISTEN_PEER_URLS: /);
 });
 
@@ -324,6 +325,7 @@ test("invalid and unsafe variables are rejected by name, before anything is crea
     [{ D_ENGINE_PEER_LISTEN: "127.0.0.1:2380", D_ENGINE_BOOTSTRAP: "" }, /describe no cluster/],
     [{ D_ENGINE_PEER_LISTEN: "127.0.0.1:2380", D_ENGINE_BOOTSTRAP: "," }, /D_ENGINE_BOOTSTRAP lists no members/],
     [{ D_ENGINE_PEER_LISTEN: "127.0.0.1:2380", D_ENGINE_BOOTSTRAP: "true", D_ENGINE_JOIN: "a:1" }, /cannot be combined/],
+    [{ D_ENGINE_BACKUP_URL: KEY }, /^(?!.*0123).*must be s3:/],
     [{ D_ENGINE_ROLE: "learner" }, /describe no cluster/],
     [{ D_ENGINE_PEER_JOIN_KEY_FILE: KEY }, /^env: failed to read D_ENGINE_PEER_JOIN_KEY_FILE: ENOENT$/],
     [{ D_ENGINE_DISCOVERY_SRV: "example.org" }, /D_ENGINE_DISCOVERY_SRV applies only to `d-engine serve`/],

@@ -12,7 +12,7 @@ const SIZE_UNITS: readonly string[] = ["", "k", "m", "g", "t"];
 export function quoteValue(text: string): string {
   const masked = maskPostgresPasswords(text.slice(0, 4_096))
     .replaceAll(/(?<=\/\/)[^/\s]*@/g, "***@")
-    .replaceAll(/(?=[\w+/=-]*\d)[\w+/=-]{32,}/g, "***");
+    .replaceAll(/(?<![\w+/=-])(?!\/)(?=[\w+/=-]*\d)[\w+/=-]{32,}/g, "***");
   return JSON.stringify(masked.length > QUOTED_LENGTH_MAX ? `${masked.slice(0, QUOTED_LENGTH_MAX)}...` : masked);
 }
 

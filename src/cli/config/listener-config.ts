@@ -108,7 +108,8 @@ function parseClientTls(settings: SettingsReader, urls: readonly ListenUrl[]): S
      * The setting has no effect. Remove it, or correct the setting that overrides it.
      */
     if (isSelfSigned) settings.warn("auto-tls is ignored because listen-client-urls has no https URL");
-    if (cert !== undefined) settings.warn("cert-file is ignored because listen-client-urls has no https URL");
+    const unused = ["cert-file", "trusted-ca-file", "cipher-suites"].find((setting) => settings.has(setting));
+    if (unused !== undefined) settings.warn(`${unused} is ignored because listen-client-urls has no https URL`);
     return undefined;
   }
   if (!isSelfSigned && (cert === undefined || key === undefined))

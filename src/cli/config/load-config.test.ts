@@ -705,6 +705,7 @@ test("contradictory settings are rejected", () => {
   assertRejected(["--listen-metrics-urls", "https://127.0.0.1:1"], /https:\/\/127.0.0.1:1 requires cert-file and key-file/);
   assertRejected(["--auto-compaction-retention=0", "--history-max-bytes=5"], /retains all history/);
   assertRejected(["--config-file", writeConfigFile("yml", "heartbeat: 50\nheartbeat-interval: 60\n")], /keep only one/);
+  assertRejected(["--log-outputs", '"a.log"'], /log-outputs: a path starts or ends with a quote/);
   assertRejected(["--cert-file", "c"], /cert-file requires key-file/);
   assertRejected(["--client-cert-auth"], /requires trusted-ca-file/);
   assertRejected(["--client-cert-auth", "--trusted-ca-file", "t"], /requires an https URL in listen-client-urls/);
@@ -784,6 +785,7 @@ test("an unused certificate causes a warning", () => {
     remarksOf("--cert-file", "c", "--key-file", "k"),
     /^warn cert-file is ignored because listen-client-urls has no https URL$/,
   );
+  assert.match(remarksOf("--trusted-ca-file", "t"), /^warn trusted-ca-file is ignored/);
   const peer = ["--peer-listen", "http://127.0.0.1:2", "--peer-tls-cert-file", "c", "--peer-tls-key-file", "k"];
   assert.match(remarksOf(...peer), /^warn peer-tls-cert-file is not enforced yet/);
 });

@@ -51,6 +51,9 @@ export function loadConfig(line: CommandLine, environment: ProcessIo["environmen
         if (!name.startsWith(prefix) || text === undefined || text.trim() === "" || isServiceLink(name, text)) continue;
         try {
           const spelling = spellingsOf(setting).find((each) => variableName(each, prefix) === name)!;
+          const other = config.get(setting.name)?.source;
+          if (other?.startsWith(prefix) === true)
+            notices.push({ level: "warn", text: `${other} is ignored, because ${name} is set too` });
           set(config, spelling, parseSettingValue(setting, text, name), name);
         } catch (error) {
           if (!(error instanceof SettingError && isObsoleteVariable(name))) throw error;

@@ -4,6 +4,7 @@ import type { EngineOptions } from "../../options/engine-options.ts";
 import { parseMemberOptions } from "../../options/member-options.ts";
 import { parseJoinAddresses, readBootstrap, type MemberAddressList } from "../../options/peer-settings.ts";
 import type { Config, Notice } from "../../options/setting.ts";
+import { findPathProblem } from "../../options/setting-values.ts";
 import { SettingsReader } from "../../options/settings-reader.ts";
 import type { ServeOptions } from "../../server/index.ts";
 import { TIMER_MS_MAX } from "../../host/time/clock.ts";
@@ -98,7 +99,7 @@ export function buildNodeConfig(config: Config, isBootstrapped = false): NodeCon
     directory: member.dataDir === "memory:" ? undefined : path.resolve(String(member.dataDir)),
     logLevel: settings.flag("debug") ? "debug" : ((settings.text("log-level") as NodeConfig["logLevel"] | undefined) ?? "info"),
     logFormat: settings.text("log-format") as NodeConfig["logFormat"],
-    logOutputs: settings.list("log-outputs") ?? [],
+    logOutputs: parseLogOutputs(settings),
     isExistingCluster,
     leavesOnStop: settings.flag("leave-on-stop"),
     forcesNewCluster: settings.flag("force-new-cluster"),
@@ -106,6 +107,13 @@ export function buildNodeConfig(config: Config, isBootstrapped = false): NodeCon
     selfSignedCertificates: [clientSelfSigned, peerSelfSigned].filter((request) => request !== undefined),
     notices: settings.notices,
   };
+}
+
+function parseLogOutputs(settings: SettingsReader): readonly string[] {
+  const outputs = settings.list("log-outputs") ?? [];
+  const problem = outputs.map(findPathProblem).find(Boolean);
+  if (problem !== undefined) throw usageError(`${settings.nameOf("log-outputs")}: a path ${problem}`);
+  return outputs;
 }
 
 /** As in etcd, 0 for either setting disables the pings. */
