@@ -30,7 +30,7 @@ import type { AppendOptions } from "./machine-log.ts";
 import type { MachineReplica } from "./machine-replica.ts";
 import type { MachineRules } from "./machine-rules.ts";
 import type { MachineRuntime } from "./machine-runtime.ts";
-import { encodeInput, JsonCopier, parseValue } from "./machine-values.ts";
+import { describeInputLimit, encodeInput, JsonCopier, parseValue } from "./machine-values.ts";
 import { failOnAbort, recreateError, type CreateCallError, type TimedWaiter } from "./machine-waits.ts";
 
 const KNOWN_EXECUTE: ReadonlySet<string> = new Set([...CALL_OPTIONS, "idempotencyKey"]);
@@ -103,7 +103,7 @@ export class CommandQueue {
   readonly #runtime: MachineRuntime;
   readonly #host: QueueHost;
   readonly #maxCommandBytes: number;
-  readonly #json = new JsonCopier();
+  readonly #json: JsonCopier;
   /** May still contain calls that have timed out. */
   #queued: Call[] = [];
   #pendingCalls = 0;
@@ -116,6 +116,7 @@ export class CommandQueue {
     this.#host = host;
     runtime.waits.listCalls = () => (this.#pendingCalls === 0 ? [] : this.#unsettled);
     this.#maxCommandBytes = runtime.log.keys.maxValueBytes(runtime.host.maxRequestBytes);
+    this.#json = new JsonCopier(this.#maxCommandBytes);
   }
 
   /** Throws if the call is rejected at once. */
@@ -167,14 +168,14 @@ export class CommandQueue {
 
   #fingerprintOf(name: string, input: unknown): string {
     const json = this.#json.copy(input);
-    const text = this.#json.isJson ? JSON.stringify(json) : `~${encodeInput(input, true)}`;
+    const text = this.#json.isJson ? JSON.stringify(json) : `~${encodeInput(input, true, this.#maxCommandBytes)}`;
     return createHash("sha256").update(`${name} ${text}`).digest("base64url").slice(0, 16);
   }
 
   /** A copy of an instance would lack the private fields that a schema may read. */
   #copyIfPlain(input: unknown): unknown {
     const json = this.#json.copy(input);
-    return this.#json.isJson ? json : (bestEffort(() => parseValue(encodeInput(input, true))) ?? input);
+    return this.#json.isJson ? json : (bestEffort(() => parseValue(encodeInput(input, true, this.#maxCommandBytes))) ?? input);
   }
 
   /** Throws, unless an asynchronous schema fails, in which case it rejects the call. */
@@ -207,8 +208,10 @@ export class CommandQueue {
     const { name } = call;
     const json = this.#json.copy(input);
     const { isJson, characters: jsonCharacters } = this.#json;
+    const max = this.#maxCommandBytes;
     const allowsBuffer = this.#host.format() > 1;
-    const encoded = isJson || input === undefined ? undefined : blameArgument("input", () => encodeInput(input, allowsBuffer));
+    const encoded =
+      isJson || input === undefined ? undefined : blameArgument("input", () => encodeInput(input, allowsBuffer, max));
     const idempotency = call.idempotency && {
       key: call.idempotency.key,
       fingerprint: (call.idempotency.fingerprint ??= this.#fingerprintOf(name, input)),
@@ -216,13 +219,11 @@ export class CommandQueue {
     let command: LoggedCommand;
     if (isJson) command = idempotency === undefined ? [name, json] : [name, json, idempotency];
     else if (idempotency === undefined && input === undefined) command = [name];
-    else command = [name, null, { ...idempotency, encoded: encoded ?? encodeInput(undefined, false) }];
+    else command = [name, null, { ...idempotency, encoded: encoded ?? encodeInput(undefined, false, max) }];
     const extras = idempotency === undefined ? 0 : idempotency.key.length + idempotency.fingerprint.length;
     const characters = name.length + (encoded?.length ?? jsonCharacters) + extras + 8;
-    const max = this.#maxCommandBytes;
     const bytes = CHARACTER_BYTES_MAX * characters > max ? Buffer.byteLength(JSON.stringify(command)) : 0;
-    if (bytes > max)
-      throw invalidArgument("input", `must be at most ${max} bytes when encoded (limits.maxRequestBytes), got ${bytes}`);
+    if (bytes > max) throw invalidArgument("input", `${describeInputLimit(max)}, got ${bytes}`);
     call.command = command;
     call.characters = characters;
     this.#pendingCharacters += characters;

@@ -38,6 +38,27 @@ test("every process applies a command, with the same time and random numbers, an
   assert.equal(await machines[2]!.query({ consistency: "eventual", minRevision: revision }, ({ stock }) => stock.size), 0);
 });
 
+test("an input past the limit is rejected before it is copied or encoded", async (t) => {
+  const machine = await (await openLedgerCluster(t, { nodes: 1 })).engine("n1").machine(shop);
+  const last = {
+    get value(): never {
+      return assert.fail("the end of the input was read");
+    },
+  };
+  const text = "x".repeat(1 << 20);
+  const numbers = Array.from({ length: 300_000 }, (_, at) => at);
+  const inputs = [
+    [Array.from({ length: 8 }, (_, at) => at + text), last],
+    [new Set(numbers), last],
+    [new Map(numbers.entries()), last],
+    [new Uint8Array(2 << 20), last],
+  ];
+  for (const tags of inputs) {
+    const order = machine.execute("order", { item: "tea", tags: tags as never });
+    await assert.rejects(order, { code: "INVALID_ARGUMENT", message: /limits\.maxRequestBytes/ });
+  }
+});
+
 test("a wrong call does not compile, and is rejected", async (t) => {
   const engine = (await openLedgerCluster(t, { nodes: 1 })).engine("n1");
   const machine = await engine.machine(shop);

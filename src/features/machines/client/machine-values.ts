@@ -38,28 +38,48 @@ export function isObjectValue(value: unknown): value is object {
   return typeof value === "object" && value !== null;
 }
 
-/** Returns the values that an object refers to, including the keys of a map. */
-function childrenOf(value: object): unknown[] {
+/** Yields the values that an object refers to, including the keys of a map. */
+function* childrenOf(value: object): Generator<unknown, void> {
   const kind = kindOfValue(value);
-  if (kind === "map") return [...(value as Map<unknown, unknown>)].flat();
-  if (kind === "set") return [...(value as Set<unknown>)];
-  return kind === "object" || kind === "array" || kind === "instance" ? Object.values(value) : [];
+  if (kind === "map") for (const entry of value as Map<unknown, unknown>) yield* entry;
+  else if (kind === "set") yield* value as Set<unknown>;
+  else if (kind === "object" || kind === "array" || kind === "instance") yield* Object.values(value);
 }
 
 /** Returns whether a depth-first walk, as devalue does it, goes more than `maxDepth` objects deep. */
 export function isDeeperThan(value: unknown, maxDepth: number): boolean {
   const seen = new Set<object>();
-  const path = [[value].values()];
+  const path: Iterator<unknown, unknown>[] = [[value].values()];
   while (path.length > 0) {
     const { done, value: child } = path.at(-1)!.next();
     if (done === true) path.pop();
     else if (isObjectValue(child) && !seen.has(child)) {
       if (path.length > maxDepth) return true;
       seen.add(child);
-      path.push(childrenOf(child).values());
+      path.push(childrenOf(child));
     }
   }
   return false;
+}
+
+/** Returns true only if devalue's text would exceed `maxBytes`. It visits no more of the value than would fit. */
+function isLargerThan(value: unknown, maxBytes: number): boolean {
+  // devalue writes each distinct value once, and refers to it by its index.
+  const seen = new Set([value]);
+  let bytes = ownBytesOf(value);
+  for (const parent of seen) {
+    for (const child of isObjectValue(parent) ? childrenOf(parent) : []) {
+      bytes += seen.has(child) ? 2 : ownBytesOf(child) + String(seen.size).length + 1;
+      if (bytes > maxBytes) return true;
+      seen.add(child);
+    }
+  }
+  return bytes > maxBytes;
+}
+
+function ownBytesOf(value: unknown): number {
+  if (typeof value === "string") return value.length;
+  return ArrayBuffer.isView(value) || types.isArrayBuffer(value) ? value.byteLength : 0;
 }
 
 /** Returns a deep copy. Unlike structuredClone(), it reads through proxies, and does not recurse. Throws TypeError. */
@@ -166,6 +186,13 @@ export class JsonCopier {
   isJson = true;
   /** Its approximate length as text, which is at least a sixth of its size in bytes. */
   characters = 0;
+  readonly #maxCharacters: number;
+
+  /** A copy ends, incomplete, once its JSON is certain to exceed `maxBytes`. */
+  constructor(maxBytes: number) {
+    // A number counts as six characters, but may take two with its comma.
+    this.#maxCharacters = 3 * maxBytes;
+  }
 
   copy(value: unknown): unknown {
     this.isJson = true;
@@ -175,6 +202,7 @@ export class JsonCopier {
 
   #copy(value: unknown, depth: number): unknown {
     this.characters += typeof value === "string" ? value.length + 3 : 6;
+    if (this.characters > this.#maxCharacters) this.isJson = false;
     if (typeof value === "string" || typeof value === "boolean" || value === null) return value;
     if (typeof value === "number" && Number.isFinite(value) && !Object.is(value, -0)) return value;
     if (isObjectValue(value) && depth > 0 && this.isJson) {
@@ -203,7 +231,8 @@ export function stringifyValue(value: unknown, reducers?: Parameters<typeof stri
 }
 
 /** Throws TypeError. Without `allowsBuffer` it rejects a Buffer, which format 1 would turn into a Uint8Array. */
-export function encodeInput(input: unknown, allowsBuffer: boolean): string {
+export function encodeInput(input: unknown, allowsBuffer: boolean, maxBytes: number): string {
+  if (isLargerThan(input, maxBytes)) throw new TypeError(describeInputLimit(maxBytes));
   const copy = copyValue(input);
   if (isDeeperThan(copy, INPUT_DEPTH_MAX)) throw new TypeError(`it is nested more than ${INPUT_DEPTH_MAX} levels deep`);
   const reduceBuffer = (value: unknown): unknown => {
@@ -212,6 +241,10 @@ export function encodeInput(input: unknown, allowsBuffer: boolean): string {
     return new Uint8Array(value);
   };
   return stringifyValue(copy, { Buffer: reduceBuffer });
+}
+
+export function describeInputLimit(maxBytes: number): string {
+  return `must be at most ${maxBytes} bytes when encoded (limits.maxRequestBytes)`;
 }
 
 export function parseValue(text: string): unknown {
