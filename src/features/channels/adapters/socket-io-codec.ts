@@ -19,11 +19,11 @@ export function encodeClusterMessage(message: object): Buffer {
   const extras: Extra[] = [];
   const binaries: Uint8Array[] = [];
   const path: string[] = [];
-  let extraBytes = 0;
-  // A relayed payload can refer to one buffer many times, and a long key is repeated in the path of each extra below it.
+  // A payload can refer to one buffer or string many times, and a long key is repeated in the path of each extra below it.
+  let minBytes = 0;
   const addExtra = (length?: number): void => {
-    extraBytes += path.reduce((sum, key) => sum + key.length + 3, length ?? 0);
-    checkSize(extraBytes);
+    minBytes += path.reduce((sum, key) => sum + key.length + 3, length ?? 0);
+    checkSize(minBytes);
     extras.push(length === undefined ? [[...path]] : [[...path], length]);
   };
   /** Copies only the containers that it changes. */
@@ -39,14 +39,17 @@ export function encodeClusterMessage(message: object): Buffer {
     if (typeof value === "string" && types.isDate(original)) addExtra();
     if (typeof value !== "object" || value === null) return value;
     let result = value as Container;
+    const isArray = Array.isArray(value);
     for (const key of Object.keys(value)) {
       const child = (value as Container)[key];
+      if (child !== undefined) minBytes += (isArray ? 0 : key.length) + (typeof child === "string" ? child.length : 0) + 2;
+      checkSize(minBytes);
       if (typeof child !== "object" || child === null) continue;
       path.push(key);
       const extracted = extract(child);
       path.pop();
       if (extracted === child) continue;
-      if (result === value) result = (Array.isArray(value) ? [...(value as unknown[])] : { ...value }) as Container;
+      if (result === value) result = (isArray ? [...(value as unknown[])] : { ...value }) as Container;
       result[key] = extracted;
     }
     return result;
