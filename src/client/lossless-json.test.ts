@@ -1,8 +1,17 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
+import { runInNewContext } from "node:vm";
 import { openCluster } from "../features/queues/test/queue-fixture.ts";
 
 const ANY_VALUE = { "~standard": { version: 1, vendor: "test", validate: (value: unknown) => ({ value }) } } as const;
+
+class Account {
+  readonly #balance = 5;
+
+  balance(): number {
+    return this.#balance;
+  }
+}
 
 test("every feature that stores JSON rejects a value that JSON would change", async (context) => {
   const engine = (await openCluster(context, { nodes: 1 })).engine("n1");
@@ -14,8 +23,8 @@ test("every feature that stores JSON rejects a value that JSON would change", as
     (value) => engine.queue("q").add(value),
   ];
   for (const write of writes) {
-    for (const lost of [new Map([[1, 2]]), new Set([1]), Number.NaN, Buffer.from("a"), () => {}])
+    for (const lost of [new Map([[1, 2]]), new Set([1]), Number.NaN, Buffer.from("a"), () => {}, new Account()])
       await assert.rejects(write({ lost }), { code: /^INVALID_/, message: / at lost would be lost/ });
-    await write({ kept: [1, "a", null, new Date(0)], absent: undefined });
+    await write({ kept: [1, "a", null, new Date(0)], absent: undefined, foreign: runInNewContext("({})") as unknown });
   }
 });

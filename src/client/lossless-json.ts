@@ -61,14 +61,18 @@ function findLoss(given: unknown, walk: Walk, depth: number): Loss | undefined {
   return undefined;
 }
 
-/** An instance of a class counts, unless it is built in or has all of its data in its prototypes, such as behind getters. */
+/** An instance of a class counts, unless it is built in or has all of its data out of sight, behind getters or methods. */
 function isRecord(value: object): boolean {
   const prototype: unknown = Object.getPrototypeOf(value);
   if (prototype === Object.prototype || prototype === null) return true;
   if (Object.prototype.toString.call(value) !== "[object Object]") return false;
   if (Object.keys(value).length > 0) return true;
-  for (let base = prototype; base !== null; base = Object.getPrototypeOf(base))
-    if (Object.entries(Object.getOwnPropertyDescriptors(base)).some(isData)) return false;
+  for (let base = prototype; base !== null; base = Object.getPrototypeOf(base)) {
+    // The last prototype may be the Object.prototype of another realm, whose methods hide nothing.
+    const isLast = Object.getPrototypeOf(base) === null;
+    const members = Object.entries(Object.getOwnPropertyDescriptors(base));
+    if (members.some((member) => (isLast ? isData(member) : member[0] !== "constructor"))) return false;
+  }
   return true;
 }
 
