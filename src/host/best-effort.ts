@@ -1,3 +1,6 @@
+// oxlint-disable-next-line no-restricted-imports -- only constants
+import { constants } from "node:os";
+
 /** Returns undefined if `operation` throws. For what the operating system may lack or deny, and the caller can do without. */
 export function bestEffort<T>(operation: () => T): T | undefined {
   try {
@@ -9,8 +12,11 @@ export function bestEffort<T>(operation: () => T): T | undefined {
 
 /** Returns the code of a system error, such as "ENOENT". */
 export function systemErrorCode(error: unknown): string | undefined {
-  const code = (error as { readonly code?: unknown } | null | undefined)?.code;
-  return typeof code === "string" ? code : undefined;
+  const { code, errno } = (error ?? {}) as { readonly code?: unknown; readonly errno?: number };
+  if (typeof code !== "string") return undefined;
+  if (!/^unknown/i.test(code)) return code;
+  // libuv has no name for some errors, such as EDQUOT and ESTALE.
+  return Object.entries(constants.errno).find(([, number]) => -number === errno)?.[0] ?? code;
 }
 
 /** Returns undefined if `operation` fails with this system error. */

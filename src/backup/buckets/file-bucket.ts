@@ -99,7 +99,7 @@ async function publish(temporary: string, path: string): Promise<boolean> {
     await link(temporary, path);
   } catch (error) {
     if (systemErrorCode(error) === "EEXIST") return false;
-    if (!["EPERM", "ENOTSUP", "ENOSYS"].includes(systemErrorCode(error) ?? "")) throw error;
+    if (!["EPERM", "ENOTSUP", "EOPNOTSUPP", "ENOSYS"].includes(systemErrorCode(error) ?? "")) throw error;
     await rename(temporary, path);
   }
   return true;

@@ -23,7 +23,7 @@ const SETGID = 0o2000;
 const WRITABLE_BY_GROUP = 0o020;
 const WRITABLE_BY_OTHERS = 0o022;
 /** Root may lack the capability or Node.js's permission, and a file system may have no owners or hard links. */
-const UNSUPPORTED = /^E(?:PERM|INVAL|NOTSUP|NOSYS)$|^ERR_ACCESS_DENIED$/;
+const UNSUPPORTED = /^E(?:PERM|INVAL|NOTSUP|OPNOTSUPP|NOSYS)$|^ERR_ACCESS_DENIED$/;
 const GROUP_FILE_MODE = 0o660;
 export const GROUP_DIRECTORY_MODE = 0o2770;
 

@@ -5,10 +5,11 @@
 // oxlint-disable-next-line no-restricted-imports -- SQLite writes these files itself, and not through a FileSystem
 import { existsSync, statSync } from "node:fs";
 import type { DatabaseSync, StatementSync } from "node:sqlite";
-import { invalidArgument, messageOf } from "../../errors.ts";
+import { invalidArgument } from "../../errors.ts";
 import { FileError, withOpenFile } from "../../host/files/file-system.ts";
 import { createNodeFileSystem } from "../../host/files/node-file-system.ts";
 import type { RecordBatch, RecordRange, RecordStore } from "../records/record-store.ts";
+import { translateError, unlessFull } from "./node-sqlite-errors.ts";
 
 /** The statements that change one record, and STATEMENT_RECORDS of them. */
 interface Change {
@@ -43,13 +44,6 @@ const SIZE_AGE_MS_MAX = 20;
 /** Sorts after every key. */
 const KEY_SPACE_END = new Uint8Array(256).fill(0xff);
 
-/** Result codes, from https://sqlite.org/rescode.html. */
-const SQLITE_CORRUPT = 11;
-const SQLITE_FULL = 13;
-const SQLITE_NOTADB = 26;
-/** The WAL's index could not grow, which is how a full disk shows there. */
-const SQLITE_IOERR_SHMSIZE = 4874;
-
 /** Throws INVALID_ARGUMENT if Node.js runs with --no-experimental-sqlite, or was built without SQLite. */
 export function loadSqlite(): { readonly DatabaseSync: typeof DatabaseSync } {
   const sqlite = process.getBuiltinModule("node:sqlite");
@@ -75,20 +69,23 @@ export async function openSqliteStore(path: string, { sync }: { readonly sync: b
   let database: DatabaseSync | undefined;
   try {
     database = new sqlite.DatabaseSync(file);
-    prepareDatabase(database, sync);
+    prepareDatabase(database, file, sync);
     return new SqliteStore(database, file);
   } catch (error) {
     database?.close();
-    throw translateError(error);
+    throw translateError(error, file);
   }
 }
 
-function prepareDatabase(database: DatabaseSync, sync: boolean): void {
-  database.exec(`PRAGMA busy_timeout = ${BUSY_TIMEOUT_MS}; PRAGMA synchronous = ${sync ? "FULL" : "OFF"}; PRAGMA fullfsync = ON`);
+function prepareDatabase(database: DatabaseSync, file: string, sync: boolean): void {
+  database.exec(`PRAGMA busy_timeout = ${BUSY_TIMEOUT_MS}`);
+  // The first read is a statement, because on Deno the errors of exec() have no result code that would show damage.
+  const isNew = database.prepare("SELECT 1 FROM sqlite_schema WHERE name = 'records'").get() === undefined;
+  database.exec(`PRAGMA synchronous = ${sync ? "FULL" : "OFF"}; PRAGMA fullfsync = ON`);
   // A statement's undo journal would otherwise go to /tmp, which may be full, or read-only as in a hardened container.
   database.exec("PRAGMA temp_store = MEMORY");
   // Setting auto_vacuum is a write, which an existing database on a full disk must not need.
-  if (database.prepare("SELECT 1 FROM sqlite_schema WHERE name = 'records'").get() === undefined) {
+  if (isNew) {
     // Without auto_vacuum, deletions would never return space to a full disk. WITHOUT ROWID is slow with large values.
     database.exec(`PRAGMA page_size = ${DATABASE_PAGE_BYTES}; PRAGMA auto_vacuum = INCREMENTAL; PRAGMA journal_mode = WAL;
       CREATE TABLE records (key BLOB NOT NULL PRIMARY KEY, value BLOB NOT NULL)`);
@@ -96,15 +93,7 @@ function prepareDatabase(database: DatabaseSync, sync: boolean): void {
   database.exec(`PRAGMA journal_size_limit = ${JOURNAL_BYTES_MAX}; PRAGMA wal_autocheckpoint = ${CHECKPOINT_PAGES}`);
   // A transaction whose sync failed or was interrupted may be only in the page cache. This writes and syncs it again. If it runs
   // out of space, it has at least synced the WAL.
-  unlessFull(() => database.exec("PRAGMA wal_checkpoint(PASSIVE)"));
-}
-
-function unlessFull(run: () => void): void {
-  try {
-    run();
-  } catch (error) {
-    if (!isFull(error)) throw error;
-  }
+  unlessFull(file, () => database.exec("PRAGMA wal_checkpoint(PASSIVE)"));
 }
 
 class SqliteStore implements RecordStore {
@@ -168,7 +157,7 @@ class SqliteStore implements RecordStore {
         this.#rollBack();
         throw error;
       }
-      if (deletes.length > 0) unlessFull(() => this.#returnSpace());
+      if (deletes.length > 0) unlessFull(this.#file, () => this.#returnSpace());
     });
   }
 
@@ -232,7 +221,7 @@ class SqliteStore implements RecordStore {
 
   #inOrder<T>(use: () => T | Promise<T>): Promise<T> {
     const result = this.#lastCall.then(use).catch((error: unknown) => {
-      throw translateError(error);
+      throw translateError(error, this.#file);
     });
     this.#lastCall = result.catch(() => {}); // The caller gets the error.
     return result;
@@ -253,19 +242,4 @@ async function applyChange({ one, many }: Change, parameters: readonly Uint8Arra
     done = end;
     if (done % BATCH_SLICE_RECORDS === 0) await new Promise((resolve) => setImmediate(resolve));
   }
-}
-
-function resultCodeOf(error: unknown): number {
-  return (error as { readonly errcode?: number } | undefined)?.errcode ?? 0;
-}
-
-function isFull(error: unknown): boolean {
-  return resultCodeOf(error) === SQLITE_FULL || resultCodeOf(error) === SQLITE_IOERR_SHMSIZE;
-}
-
-/** Gives SQLite's errors the codes that the engine acts on. */
-function translateError(error: unknown): unknown {
-  const primaryCode = resultCodeOf(error) & 0xff;
-  if (!isFull(error) && primaryCode !== SQLITE_CORRUPT && primaryCode !== SQLITE_NOTADB) return error;
-  return Object.assign(new Error(messageOf(error), { cause: error }), { code: isFull(error) ? "ENOSPC" : "CORRUPT" });
 }

@@ -6,6 +6,7 @@
  *   slow MS      delays every fsync by MS
  *   held TEXT    a write that contains TEXT creates DIRECTORY.held, and waits until the fault is removed
  *   full 0       no file can grow
+ *   quota 0      the same, as Node.js and SQLite report the quota of a file system
  *   failing 0    every fsync fails
  *   crash 0      the next fsync kills its thread with an uncaught error, and removes the file
  *   crash 1      the same, but a listener in that thread handles the error
@@ -16,9 +17,10 @@
  */
 import fs from "node:fs";
 import { syncBuiltinESMExports } from "node:module";
+import { constants } from "node:os";
 
 const HELD_POLL_INTERVAL_MS = 5;
-const SQLITE_FULL = 13;
+const SQLITE_CODES: Readonly<Record<string, number>> = { full: 13, quota: 778 };
 
 const pause = new Int32Array(new SharedArrayBuffer(4));
 const { existsSync, fdatasyncSync, fstatSync, ftruncateSync, readFileSync, rmSync, writeFileSync, writeSync } = fs;
@@ -40,7 +42,9 @@ function crash(): never {
 }
 
 function failIfFull(faultFile: string, file: number, bytes: number): void {
-  if (readFault(faultFile)[0] === "full" && bytes > fstatSync(file).size) throw injectedError("ENOSPC");
+  const [kind] = readFault(faultFile);
+  if ((kind !== "full" && kind !== "quota") || bytes <= fstatSync(file).size) return;
+  throw kind === "full" ? injectedError("ENOSPC") : Object.assign(injectedError("UNKNOWN"), { errno: -constants.errno.EDQUOT });
 }
 
 /** Delays the write and not its fsync, because what is in the page cache survives a kill. */
@@ -70,7 +74,8 @@ function installSqliteFaults(faultFile: string): void {
     if (sql !== "COMMIT") return statement;
     const run = statement.run.bind(statement);
     statement.run = () => {
-      if (readFault(faultFile)[0] === "full") throw Object.assign(injectedError("ERR_SQLITE_ERROR"), { errcode: SQLITE_FULL });
+      const errcode = SQLITE_CODES[readFault(faultFile)[0]];
+      if (errcode !== undefined) throw Object.assign(injectedError("ERR_SQLITE_ERROR"), { errcode });
       beforeSync(faultFile);
       return run();
     };
