@@ -1,6 +1,7 @@
 /** Determines how much memory this process may use. */
 import { totalmem } from "node:os";
 import { getHeapStatistics } from "node:v8";
+import { cgroupMemoryLimit } from "./node-cgroup.ts";
 
 /** Typical size of V8's young generation, which is added to --max-old-space-size to estimate the heap limit. */
 const YOUNG_GENERATION_BYTES = 48 << 20;
@@ -34,8 +35,8 @@ export function physicalDataMemory(): number {
 }
 
 function dataMemoryWithin(limit: number): number {
-  const constrained = process.constrainedMemory();
-  return constrained > 0 && constrained < SMALL_CONTAINER_BYTES ? constrained / 2 : withoutBaseline(limit);
+  const constrained = cgroupMemoryLimit();
+  return constrained < SMALL_CONTAINER_BYTES ? constrained / 2 : withoutBaseline(limit);
 }
 
 /** Subtracts the baseline footprint, but leaves at least half. For example, 204 MiB of 300 MiB. */
@@ -49,9 +50,7 @@ function processLimit(): number {
 }
 
 function physicalLimit(): number {
-  // Without a limit, the value is 0 or larger than any real memory size.
-  const constrained = process.constrainedMemory();
-  return Math.min(totalmem(), constrained > 0 ? constrained : Number.POSITIVE_INFINITY);
+  return Math.min(totalmem(), cgroupMemoryLimit());
 }
 
 /** By default, V8 limits its heap to about half of a container's memory. */
