@@ -62,7 +62,8 @@ export class EtcdCalls {
   ): ClientCall<RowRequest<Methods<S>[Name]>, RowResponse<Methods<S>[Name]>> {
     type Row = Methods<S>[Name];
     const method = untypedMethod(`etcdserverpb.${service}`, name) as Method<RowRequest<Row>, RowResponse<Row>, "bidi">;
-    return this.connection.channel.stream(method, { timeoutMs: this.remainingMs });
+    const { channel } = this.connection;
+    return service === "Watch" ? channel.lastingStream(method) : channel.stream(method, { timeoutMs: this.remainingMs });
   }
 
   /** Returns the member's applied revision. An empty transaction needs neither permissions nor a leader. */

@@ -148,6 +148,8 @@ export class EtcdWatch {
     // Renews an expired token, which older versions would report as permission denied.
     if (this.etcd.connection.channel.hasToken) await this.etcd.revision();
     this.#openedAt = this.etcd.connection.clock.now();
+    // Behind a load balancer, the stream may reach a member that lags, whose first events are older than the watch.
+    const seenRevision = startRevision === undefined ? this.etcd.connection.revision : 0;
     const stream = this.etcd.open("Watch", "Watch");
     const scope = { ...toEtcdKeys(interval), start_revision: startRevision, filters: only && FILTERS[only] };
     stream.send({ create_request: { ...scope, prev_kv: prevKv, fragment: true, progress_notify: true } });
@@ -158,17 +160,19 @@ export class EtcdWatch {
       if (response.canceled) throw cancellationError(response.cancel_reason);
       const { connection } = this.etcd;
       connection.revision = Math.max(connection.revision, revisionOfResponse(response));
-      if (response.created) this.#register(startRevision === undefined ? revisionOfResponse(response) : startRevision - 1);
-      else if (response.events.length > 0) this.#onEvents(response);
+      if (response.created)
+        this.#register(startRevision === undefined ? Math.max(seenRevision, revisionOfResponse(response)) : startRevision - 1);
+      else if (response.events.length > 0) this.#onEvents(response, seenRevision);
       else this.#onProgress(revisionOfResponse(response));
       await this.#waitForCredit();
     }
     throw new RpcError(GrpcStatus.UNAVAILABLE, "the server closed the watch stream");
   }
 
-  #onEvents({ events, fragment }: Response): void {
+  #onEvents({ events, fragment }: Response, afterRevision: number): void {
     for (const event of events) {
       const { key, value, mod_revision: revision } = event.kv!;
+      if (revision <= afterRevision) continue;
       const bytes = key.length + value.length + (event.prev_kv?.value.length ?? 0);
       const isSameRevision = this.#events[0]?.kv!.mod_revision === revision;
       const isFull = this.#events.length === ETCD_WATCH_FRAGMENT_EVENTS || this.#eventBytes + bytes > ETCD_WATCH_FRAGMENT_BYTES;

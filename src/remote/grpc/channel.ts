@@ -1,6 +1,7 @@
 /**
  * A single gRPC connection to one address, which attaches the client's credentials to each call. It
- * never reconnects, because the next server at that address may have different data.
+ * never reconnects, because the next server at that address may have different data. Only watches beyond the
+ * server's limit on streams get further connections.
  */
 import { createSecureContext, type ConnectionOptions } from "node:tls";
 import { clientMethod } from "../../wire/codec/client-methods.ts";
@@ -10,7 +11,7 @@ import { EngineError, blameArgument } from "../../errors.ts";
 import { TIMER_MS_MAX } from "../../host/time/clock.ts";
 import { parseEndpoint } from "../../rpc/grpc/address.ts";
 import type { RpcCallOptions, ClientCall } from "../../rpc/grpc/client-call.ts";
-import { RpcClient } from "../../rpc/grpc/client.ts";
+import { RpcClient, type RpcClientOptions } from "../../rpc/grpc/client.ts";
 import type { Method } from "../../rpc/grpc/method.ts";
 import type { RpcError } from "../../rpc/grpc/status.ts";
 import type { ConnectSettings, ConnectTlsOptions } from "../options.ts";
@@ -22,13 +23,17 @@ import { realTime } from "../../host/time/node-timers.ts";
 const REMOTE_UNREAD_BYTES_MAX = 512 << 20;
 /** Users and roles may change again after reauthentication, so one retry of a call is not always enough. */
 const TOKEN_ATTEMPTS_MAX = 3;
+/** Nothing else shows that a connection with only watches is dead. etcd allows a ping every five seconds. */
+const OVERFLOW_KEEPALIVE_MS = 10_000;
 const AUTHENTICATE = clientMethod("etcdserverpb.Auth", "Authenticate");
 
 export class GrpcChannel {
   onLost: (() => void) | undefined;
   /** If set, it is called instead of `onLost` for a graceful GOAWAY, and the channel stays open. */
   onDraining: (() => void) | undefined;
+  readonly #options: RpcClientOptions;
   readonly #rpc: RpcClient;
+  readonly #overflow: RpcClient[] = [];
   readonly #credentials: Credentials;
   readonly #loginTimeoutMs: number;
   #renewing: Promise<void> | undefined;
@@ -38,7 +43,7 @@ export class GrpcChannel {
     const { tls, connectTimeoutMs } = settings;
     this.#credentials = credentials;
     this.#loginTimeoutMs = connectTimeoutMs;
-    this.#rpc = new RpcClient({
+    this.#options = {
       endpoints: [address],
       ipAddresses,
       keepsAlive: false,
@@ -50,6 +55,9 @@ export class GrpcChannel {
       // The layer above has its own pings, and etcd disconnects clients that send too many HTTP/2
       // pings.
       limits: { keepaliveTimeMs: 0, maxUnreadBytes: REMOTE_UNREAD_BYTES_MAX },
+    };
+    this.#rpc = new RpcClient({
+      ...this.#options,
       onConnectionLost: (isDraining) =>
         realTime.queueMicrotask(() => {
           if (isDraining && this.onDraining !== undefined) return this.onDraining();
@@ -110,6 +118,18 @@ export class GrpcChannel {
     return this.#rpc.stream(method, this.#withToken(options));
   }
 
+  /** Opens a stream that lasts. Those get at most half of the first connection's streams, so that other calls never starve. */
+  lastingStream<Request, Response>(method: Method<Request, Response, "bidi">): ClientCall<Request, Response> {
+    const maxCalls = this.#rpc.maxCalls ?? Number.POSITIVE_INFINITY;
+    if (2 * (this.#rpc.calls + 1) <= maxCalls) return this.stream(method);
+    let rpc = this.#overflow.find((each) => each.calls < (each.maxCalls ?? maxCalls));
+    if (rpc === undefined) {
+      rpc = new RpcClient({ ...this.#options, limits: { ...this.#options.limits, keepaliveTimeMs: OVERFLOW_KEEPALIVE_MS } });
+      this.#overflow.push(rpc);
+    }
+    return rpc.stream(method, this.#withToken());
+  }
+
   #withToken({ timeoutMs, headers = [], ...options }: RpcCallOptions = {}): RpcCallOptions {
     const { token } = this.#credentials;
     const timeout = timeoutMs === undefined || timeoutMs > TIMER_MS_MAX ? {} : { timeoutMs };
@@ -117,7 +137,7 @@ export class GrpcChannel {
   }
 
   close(): void {
-    this.#rpc.close().catch(() => {}); // Never rejects.
+    for (const rpc of [this.#rpc, ...this.#overflow]) rpc.close().catch(() => {}); // Never rejects.
   }
 }
 

@@ -144,6 +144,11 @@ export class RpcClient implements CallDispatcher {
     return this.#connections.size;
   }
 
+  /** How many calls the server accepts at once. Undefined while there is no connection. */
+  get maxCalls(): number | undefined {
+    return this.#endpoints.find(({ connection }) => connection !== undefined)?.connection?.http2.maxPeerStreams;
+  }
+
   /** Bytes received by the open connections. */
   get bytesRead(): number {
     return [...this.#connections].reduce((sum, connection) => sum + connection.bytesRead, 0);
