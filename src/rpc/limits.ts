@@ -104,8 +104,8 @@ export const HTTP2_LIMITS = {
   controlFramesBurst: 2000,
   controlFramesPerSecond: 200,
   /**
-   * Burst size and per-second rate for stream resets that the peer sends or provokes. Each call
-   * that ends normally earns one more. Exceeding the limit closes the connection with
+   * Burst size and per-second rate for stream resets that the peer provokes, or sends before a response.
+   * Each call that ends normally earns one more. Exceeding the limit closes the connection with
    * ENHANCE_YOUR_CALM.
    *
    * The burst should be at least maxConcurrentStreams, or a client that cancels all its calls

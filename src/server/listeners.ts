@@ -113,6 +113,16 @@ export class Listeners {
     share.grow(1);
   }
 
+  logDropped(ip: string, error: string): void {
+    const times = this.#rejectionLogLimiter.record(`${ip} ${error}`, performance.now());
+    /**
+     * @message dropped connection of a client
+     * The client has violated HTTP/2, exceeded a limit such as the rate of canceled calls, or stopped responding. The record says
+     * which. Its calls in flight have failed, and it may connect again.
+     */
+    if (times > 0) this.#parts.log("warn", "dropped connection of a client", { ip, error, times });
+  }
+
   #logRejection(socket: Socket, error: string): void {
     const ip = socket.remoteAddress ?? "unknown";
     const times = this.#rejectionLogLimiter.record(`${ip} ${error}`, performance.now());

@@ -102,6 +102,24 @@ test("rapid reset ends with ENHANCE_YOUR_CALM after resetsBurst, and running han
   assert.equal(maxRunning, 20);
 });
 
+test("canceling a call that has a response is free, and a dropped connection is reported", async (context) => {
+  const dropped: string[] = [];
+  const { port } = await startServer(context, {
+    limits: { resetsBurst: 5, resetsPerSecond: 0 },
+    onConnectionDropped: (address, reason) => dropped.push(`${address} ${reason}`),
+  });
+  const peer = await RawPeer.connect(port);
+  const cancel = (id: number): Uint8Array => frame(rstStream, 0, id, number32(Http2ErrorCode.CANCEL));
+  for (let id = 1; id < 100; id += 2) {
+    peer.send(openStream(peer, "Chat", id), frame(data, 0, id, grpcMessage(EMPTY)));
+    assert.ok(await peer.next(({ type, streamId }) => type === data && streamId === id), `stream ${id} has no response`);
+    peer.send(cancel(id));
+  }
+  assert.deepEqual(dropped, []);
+  await flood(peer, 10, (i) => Buffer.concat([openStream(peer, "Chat", 101 + 2 * i), cancel(101 + 2 * i)]));
+  assert.deepEqual(dropped, ["127.0.0.1 ENHANCE_YOUR_CALM: too many stream resets"]);
+});
+
 test("resets that the peer provokes count like its own", async (context) => {
   const { port } = await startServer(context, { limits: { resetsBurst: 100, resetsPerSecond: 0 } });
   const peer = await RawPeer.connect(port);

@@ -57,6 +57,8 @@ export interface RpcServerOptions extends Partial<RpcServerSettings> {
    * caller must close it. Without it, such connections are closed.
    */
   readonly http1?: HttpServer;
+  /** Called when the server closes a connection whose client has violated the protocol or a limit. Must not throw. */
+  readonly onConnectionDropped?: (address: string, reason: string) => void;
 }
 
 /** A gRPC server. Call `add` for each method, then `accept` for each connection. */
@@ -66,6 +68,7 @@ export class RpcServer {
   protected readonly sessions: Map<Socket, ServerSession> = new Map();
   readonly #limits: Http2Limits;
   readonly #http1: HttpServer | undefined;
+  readonly #onConnectionDropped: RpcServerOptions["onConnectionDropped"];
   readonly #batcher: WriteBatcher;
   /** Sockets whose protocol is not known yet, with their accept times. */
   readonly #sniffingSockets = new Map<Socket, number>();
@@ -79,6 +82,7 @@ export class RpcServer {
   /** The caller validates the limits that come from users. */
   constructor(options: RpcServerOptions = {}) {
     this.#http1 = options.http1;
+    this.#onConnectionDropped = options.onConnectionDropped;
     this.#limits = { ...HTTP2_LIMITS, ...options.limits };
     this.#batcher = new WriteBatcher(options.maxSendMemoryBytes ?? GRPC_SEND_MEMORY_BYTES_DEFAULT);
     const settings = { ...DEFAULT_SETTINGS, ...options };
@@ -217,6 +221,8 @@ export class RpcServer {
       onStreamEnd: (stream) => session.onStreamEnd(stream),
       onEnd: (error) => {
         this.sessions.delete(socket);
+        if (error?.by === "us" && error.code !== Http2ErrorCode.NO_ERROR)
+          this.#onConnectionDropped?.(getCallPeer(socket).address, error.message);
         if (error === undefined && !socket.destroyed) {
           this.#lingeringSockets.add(socket);
           socket.once("close", () => {

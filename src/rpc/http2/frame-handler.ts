@@ -262,9 +262,9 @@ export class FrameHandler implements FrameSink {
     if (stream === undefined) return this.#chargeOverhead();
     const code = source.readUInt32BE(start);
     connection.onPeerReset(stream, code, code === protocol.Http2ErrorCode.REFUSED_STREAM, "stream reset by peer");
-    // A server may refuse streams or end them early, but a client that resets streams causes wasted
-    // work and is charged.
-    return connection.isServer ? this.#connection.chargeReset() : !connection.isClosed;
+    // A client that resets a stream before any response causes wasted work, and is charged. After a response, a reset is an
+    // ordinary way to end a call, which etcd's KeepAliveOnce() uses.
+    return connection.isServer && !stream.hasSentData ? connection.chargeReset() : !connection.isClosed;
   }
 
   #onWindowUpdate(streamId: number, source: Buffer, start: number, end: number): boolean {

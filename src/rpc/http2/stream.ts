@@ -86,6 +86,8 @@ export class Stream {
   isClosed = false;
   /** Whether the request or response headers have arrived. Any further HEADERS are trailers. */
   headersReceived = false;
+  /** Whether we have sent or queued any data. */
+  hasSentData = false;
   /** Bytes still expected according to content-length, or -1. */
   contentRemaining = -1;
   /**
@@ -138,6 +140,7 @@ export class Stream {
    */
   reserveData(length: number, end: boolean, referencedBytes = 0): number {
     if (this.isClosed || this.localEnded) return -1;
+    this.hasSentData = true;
     return this.connection.sender.reserveData(this, length, end ? FLAG_END_STREAM : 0, referencedBytes);
   }
 
@@ -149,6 +152,7 @@ export class Stream {
   /** Sends data as soon as the windows and the socket allow. The bytes must not be modified afterward. */
   write(bytes: Uint8Array): void {
     if (this.isClosed || this.localEnded) return;
+    this.hasSentData = true;
     this.connection.sender.enqueue(this, bytes);
   }
 

@@ -152,6 +152,7 @@ export class ServerStack {
       maxSendMemoryBytes: maxResponsesBytes,
       admission,
       onHandlerFailure: onInternalError,
+      onConnectionDropped: (ip, error) => this.listeners.logDropped(ip, error),
     });
     for (const { method, handler } of methods) this.#rpc.add(method, handler);
     this.listeners = new Listeners(this.#rpc, options, { maxConnections, unauthenticated, log });
