@@ -11,6 +11,12 @@ export type Variables = Readonly<Record<string, string | undefined>>;
 const PROVIDER_CHAIN_PACKAGE: string = ["@aws-sdk", "credential-provider-node"].join("/");
 /** By default, the SDK's request to a silent STS or SSO endpoint keeps the process alive for many minutes. */
 const PROVIDER_CLIENT_CONFIG = { requestHandler: { connectionTimeout: 5_000, socketTimeout: 5_000 } };
+/** Tigris's own endpoints, and those of Railway's buckets, which it hosts. */
+const TIGRIS_HOST = /(?:^|\.)(?:tigris\.dev|t3\.storage\.dev|storageapi\.dev|storage\.railway\.app)$/;
+
+export function isTigris(endpoint: string): boolean {
+  return TIGRIS_HOST.test(URL.parse(endpoint)?.hostname ?? "");
+}
 
 export function processVariables(): Variables {
   // oxlint-disable-next-line node/no-process-env -- the AWS variables are the standard way to configure S3
@@ -34,8 +40,9 @@ export function resolveBucketAddress(text: string, env: Variables = processVaria
   const custom = searchParams.get("endpoint") ?? (env["AWS_ENDPOINT_URL_S3"] || env["AWS_ENDPOINT_URL"] || undefined);
   const endpoint = custom ?? `https://s3.${region}.amazonaws.com${region.startsWith("cn-") ? ".cn" : ""}`;
   if (!isS3Endpoint(endpoint)) throw invalidArgument("AWS_ENDPOINT_URL", "must be an http: or https: URL without credentials");
-  // A wildcard certificate does not cover a bucket name with dots.
-  const isPathStyle = (searchParams.get("pathStyle") ?? String(custom !== undefined || bucket.includes("."))) === "true";
+  // Tigris serves newer buckets only in the virtual-hosted style. A wildcard certificate does not cover a name with dots.
+  const isVirtualHosted = (custom === undefined || isTigris(custom)) && !bucket.includes(".");
+  const isPathStyle = (searchParams.get("pathStyle") ?? String(!isVirtualHosted)) === "true";
   const origin = endpoint.replace(/\/$/, "");
   const root = isPathStyle ? `${origin}/${bucket}/` : `${origin.replace("://", `://${bucket}.`)}/`;
   const proxy = readProxyVariables(env);

@@ -5,7 +5,7 @@
  *
  * It does not fail, because the bucket's type may be safe. We do not send X-Tigris-Consistent, which Tigris no longer documents.
  */
-import { processVariables, type Variables } from "../../backup/buckets/bucket-environment.ts";
+import { isTigris, processVariables, type Variables } from "../../backup/buckets/bucket-environment.ts";
 import type { Bucket } from "../../backup/buckets/bucket.ts";
 import type { ClientSettings } from "../../client/settings.ts";
 import { nextBackoff } from "../../host/time/backoff.ts";
@@ -32,15 +32,13 @@ interface RegionMark {
   readonly region: string;
 }
 
-/** Tigris's own endpoints, and those of Railway's buckets, which it hosts. */
-const TIGRIS_HOST = /(?:^|\.)(?:tigris\.dev|t3\.storage\.dev|storageapi\.dev|storage\.railway\.app)$/;
 const REGION = /^[\w-]{1,64}$/;
 const MARKS = "discovery/regions/";
 
 /** Returns undefined, and sends no request, unless the provider has such buckets and the platform names this replica's region. */
 export function watchRegions(options: RegionWatchOptions, env: Variables = processVariables()): RegionWatch | undefined {
   const { endpoint } = options.bucket;
-  if (endpoint === undefined || !URL.canParse(endpoint) || !TIGRIS_HOST.test(new URL(endpoint).hostname)) return undefined;
+  if (endpoint === undefined || !isTigris(endpoint)) return undefined;
   const region = env["FLY_REGION"] || env["RAILWAY_REPLICA_REGION"] || "";
   if (!REGION.test(region) || new URL(options.url).searchParams.get("consistent") === "true") return undefined;
   return new RegionWatch(options, region, (env["FLY_REGION"] && env["PRIMARY_REGION"]) || region);

@@ -14,6 +14,7 @@ import { until } from "../../host/test/until.ts";
 import { DISCOVERY_PROBE_ROUNDS, StoreProbe } from "./store-probe.ts";
 
 interface Upload {
+  readonly name: string;
   /** Settles when the previous upload of this name has been handled. Undefined if none is in flight. */
   readonly rival: Promise<unknown> | undefined;
   readonly body: Promise<Buffer>;
@@ -37,6 +38,7 @@ async function serve(context: TestContext, put: Put) {
     if (request.method === "DELETE") objects.delete(name);
     if (request.method !== "PUT") return void response.writeHead(objects.has(name) ? 200 : 404).end(objects.get(name));
     const upload = put({
+      name,
       rival: uploads.get(name),
       body: buffer(request).catch(() => Buffer.alloc(0)),
       exists: () => objects.has(name),
@@ -76,6 +78,17 @@ for (const [behavior, put] of Object.entries(CORRECT)) {
     await until(() => objects.size === 0);
   });
 }
+
+test("the probe accepts a server that allows one write a second to a name", async (context) => {
+  const writtenAt = new Map<string, number>();
+  const { probe } = await serve(context, async (upload) => {
+    await upload.body;
+    if (performance.now() - (writtenAt.get(upload.name) ?? Number.NEGATIVE_INFINITY) < 1_000) return 429;
+    writtenAt.set(upload.name, performance.now());
+    return atomically(upload);
+  });
+  assert.equal(await probe.run(), undefined);
+});
 
 const FLAWED: Readonly<Record<string, readonly [Put, RegExp]>> = {
   "rejects the condition": [({ body }) => body.then(() => 501), /does not implement/],

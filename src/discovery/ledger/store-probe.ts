@@ -16,6 +16,8 @@ import { randomId, type Random } from "../../host/random.ts";
 export const DISCOVERY_PROBE_ROUNDS = 8;
 /** How long the probe keeps both writes of a race incomplete, so that the server has begun to handle both. */
 const DISCOVERY_PROBE_HOLD_MS = 50;
+/** Cloudflare R2 accepts one write a second to a name. */
+const DISCOVERY_PROBE_PAUSE_MS = 1_100;
 
 export interface StoreProbeOptions {
   readonly bucket: Omit<Bucket, "close">;
@@ -83,7 +85,7 @@ export class StoreProbe {
     // An outage must not turn the race into two consecutive writes.
     if (outcomes.every((outcome) => outcome === undefined)) outcomes = await this.#race(name);
     // S3 may reject the loser of a race with a conflict, and expects a retry.
-    for (const [writer, body] of BODIES.entries()) outcomes[writer] ??= await bucket.create(name, body);
+    for (const [writer, body] of BODIES.entries()) outcomes[writer] ??= await this.#repeat(name, body);
     if (outcomes.every(Boolean)) {
       const overwrites = await bucket.create(name, BODIES[0]).catch(() => false); // It only refines the message.
       return overwrites ? "ignores conditional writes" : "accepts both of two overlapping conditional writes";
@@ -94,6 +96,17 @@ export class StoreProbe {
     // Nobody wins if a response was lost, and the write then lost against its own retry.
     const isWinner = author >= 0 && (outcomes[author] === true || !outcomes.includes(true));
     return isWinner ? undefined : "stores the loser of two conditional writes";
+  }
+
+  async #repeat(name: string, body: Uint8Array): Promise<boolean> {
+    const { bucket, clock } = this.#options;
+    try {
+      return await bucket.create(name, body);
+    } catch (error) {
+      if (!EngineError.is(error, "UNAVAILABLE")) throw error;
+      await new Promise<void>((resolve) => clock.setTimer(DISCOVERY_PROBE_PAUSE_MS, resolve));
+      return await bucket.create(name, body);
+    }
   }
 
   /** Returns whether each writer created the object, or undefined if its request failed. */
