@@ -7,6 +7,8 @@ import { FailureLog } from "./failure-log.ts";
 import type { Recurrence, RecurrenceOptions } from "../recurrence.ts";
 
 export const RECURRENCE_OPTIONS: readonly string[] = ["timeZone", "ifMissed", "misfireGraceMs", "ifOverlapping"];
+/** Intl also accepts abbreviations that are not IANA's, and reads "BST" as Bangladesh. Stored schedules may still have them. */
+const ABBREVIATED_ZONE = /^(?!UTC|UCT|GMT|CET|EET|MET|WET|EST|MST|HST|PRC|ROC|ROK)[a-z]{3}$/i;
 
 export interface ParsedRecurrence {
   /** In its normal form. */
@@ -27,6 +29,8 @@ export function parseRecurrence(when: Recurrence, options: RecurrenceOptions): P
       "when",
       'must be a cron expression such as "0 3 * * *", or { everyMs }; options are an argument of their own',
     );
+  if (typeof timeZone === "string" && ABBREVIATED_ZONE.test(timeZone))
+    throw invalidArgument("timeZone", `must be an IANA time zone such as "Europe/London", got the abbreviation "${timeZone}"`);
   const nextOccurrence = parseTimetable({ ...(typeof when === "string" ? { cron: when } : when), timeZone });
   return {
     timetable:

@@ -90,7 +90,8 @@ test("a schedule has a time zone, changes at run time, and is validated", async 
   assert.equal(await queue.upsertSchedule("s", SECOND, 2), true);
   await untilCount(cluster, queue, "waiting", 1);
   assert.equal((await queue.list()).jobs[0]!.data, 2);
-  for (const options of [{ delayMs: 1 }, { priority: 0.5 }, { ifMissed: "some" }, { timeZone: "Mars" }, { onSkipped: () => {} }])
+  const timeZones = ["Mars", "BST", "ist"].map((timeZone) => ({ timeZone }));
+  for (const options of [{ delayMs: 1 }, { priority: 0.5 }, { ifMissed: "some" }, ...timeZones, { onSkipped: () => {} }])
     await assert.rejects(queue.upsertSchedule("s", "@daily", null, options as never), { code: "INVALID_ARGUMENT" });
   await assert.rejects(queue.upsertSchedule("n".repeat(232), SECOND, null), { code: "INVALID_ARGUMENT" });
   await assert.rejects(queue.upsertSchedule("s", SECOND, "x".repeat(70_000)), { code: "INVALID_ARGUMENT" });
