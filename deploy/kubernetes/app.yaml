@@ -41,7 +41,7 @@ spec:
         app: app
     spec:
       enableServiceLinks: false
-      terminationGracePeriodSeconds: 60
+      terminationGracePeriodSeconds: 65
       automountServiceAccountToken: false
       securityContext:
         runAsNonRoot: true
@@ -63,6 +63,10 @@ spec:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true
             capabilities: { drop: [ALL] }
+          # Connections keep arriving until every node has learned that the pod has left the Service.
+          lifecycle:
+            preStop:
+              sleep: { seconds: 5 }
           # The default storage quota is derived from the memory limit.
           resources:
             requests: { cpu: 500m, memory: 1Gi }
@@ -76,7 +80,7 @@ spec:
             - { name: D_ENGINE_BACKUP_URL, value: "s3://my-bucket/app" }
             # "recover" also survives the loss of all replicas at once, but may lose the last writes.
             - { name: D_ENGINE_IF_QUORUM_LOST, value: wait }
-            # A little less than terminationGracePeriodSeconds, which a pod cannot read.
+            # A little less than terminationGracePeriodSeconds without the preStop delay. A pod cannot read them.
             - { name: D_ENGINE_CLOSE_TIMEOUT, value: 58s }
             - { name: D_ENGINE_PEER_JOIN_KEY_FILE, value: /secrets/join-key }
           envFrom:

@@ -45,6 +45,7 @@ const [web, worker]: Settings = parseYaml(read("render.yaml")).services;
 const { app: compose }: Settings = parseYaml(read("compose.yaml")).services;
 const { spec: kubernetes }: Settings = parseAllDocuments(readText("deploy/kubernetes/app.yaml")).at(-1)!.toJS();
 assert.equal(fly.deploy.strategy, "rolling");
+const { spec: pod } = kubernetes.template;
 assert.deepEqual(kubernetes.strategy.rollingUpdate, { maxSurge: 1, maxUnavailable: 0 });
 
 const BASE = {
@@ -124,7 +125,7 @@ export const PLATFORMS: Readonly<Record<string, Platform>> = {
   },
   Kubernetes: {
     ...BASE,
-    graceMs: 1_000 * kubernetes.template.spec.terminationGracePeriodSeconds,
+    graceMs: 1_000 * (pod.terminationGracePeriodSeconds - pod.containers[0].lifecycle.preStop.sleep.seconds),
     order: "rolling",
     overlapMs: 1_000 * kubernetes.minReadySeconds,
     replicas: kubernetes.replicas,

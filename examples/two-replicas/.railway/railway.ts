@@ -14,6 +14,8 @@ const app = service("two-replicas", {
   replicas: 2,
   // Without it, the old replicas are stopped before the new ones have the data.
   healthcheck: "/readyz",
+  // By default, Railway gives up on a replica after ten restarts.
+  deploy: { restartPolicyType: "ALWAYS" },
   env: {
     // The default of 0 leaves no time to finish requests, or to seal the backup.
     RAILWAY_DEPLOYMENT_DRAINING_SECONDS: "30",
