@@ -319,7 +319,7 @@ export const SCENARIOS: Scenarios = {
     const [cluster, reader] = await open({ seed, nodes: 1, node: { maxDataBytes: 1 << 20 } });
     const cache = cacheOf(cluster.members[0]);
     reader.reachOnly();
-    for (let at = 0; at < 8; at++) assert.ok((await cluster.time(cache.set(String(at), "x".repeat(50_000)))) < PROMPT_MS);
+    for (let at = 0; at < 36; at++) assert.ok((await cluster.time(cache.set(String(at), "x".repeat(50_000)))) < PROMPT_MS);
     assert.equal(await cluster.wait(cache.delete("a")), false);
     await reader.assertFresh();
   },
@@ -329,7 +329,7 @@ export const SCENARIOS: Scenarios = {
     const [cluster, reader] = await open({ seed, nodes: 1, node: { maxDataBytes: 1 << 20 } });
     const [member] = cluster.members;
     const cache = cacheOf(member);
-    const rounds = 8;
+    const rounds = 24;
     for (let round = 0; round < rounds; round++) {
       await cluster.wait(cache.set(String(round), "x".repeat(50_000)));
       await reader.hold();
