@@ -147,3 +147,7 @@ export const SNAPSHOT_WRITE_RETRY_MS = 5_000;
 /** The pause after the store has been too slow doubles, until the attempts hold up writes for a hundredth of the time. */
 export const CATCH_UP_RETRY_MS_MIN = 10_000;
 export const CATCH_UP_RETRY_MS_MAX = 300_000;
+
+// leadership/leader-proposals.ts
+/** An idle cluster writes at most this often for its leases. A restart takes longer. */
+export const IDLE_ENTRY_INTERVAL_MS_MIN = 400;

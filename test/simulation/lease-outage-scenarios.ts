@@ -100,6 +100,33 @@ const SCENARIOS: Readonly<Record<string, () => Promise<void>>> = {
   },
 
   /** @guarantee expiry */
+  "an abandoned lease ends after its TTL of serving time, however long the members ran between restarts": async () => {
+    for (const [nodes, upMs] of [
+      [1, 3_000],
+      [1, 9_000],
+      [1, 19_000],
+      [3, 7_000],
+    ] as const) {
+      const cluster = await Deployment.open(nodes);
+      await cluster.grant();
+      for (let servedMs = 0; servedMs < TTL_MS;) {
+        const forMs = Math.min(upMs, TTL_MS - servedMs);
+        await cluster.scheduler.advance(forMs);
+        servedMs += forMs;
+        if (servedMs < TTL_MS)
+          await cluster.restart(
+            cluster.nodes.map(({ name }) => name),
+            5_000,
+          );
+        const keys = await cluster.keys();
+        if (servedMs < TTL_MS / 2) assert.deepEqual(keys, ["leased"]);
+      }
+      await cluster.scheduler.advance(100);
+      assert.deepEqual(await cluster.keys(), [], "the lease has ended after its TTL");
+    }
+  },
+
+  /** @guarantee expiry */
   "a failover does not extend the lease of an idle cluster": async () => {
     const cluster = await Deployment.open(3);
     await cluster.call((engine) => engine.cluster.moveLeader(cluster.node("n3").engine!.memberId));

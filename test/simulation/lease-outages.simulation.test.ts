@@ -22,11 +22,11 @@ const MUTANTS: Readonly<Record<string, Edit & { readonly scenario: string; reado
     failure: /the abandoned lease expires/,
   },
   "idle time counts as an outage": {
-    file: "core/raft/lease-clock.ts",
-    find: "this.#servedMs = Math.max(clockMs, this.#lastEntryMs);",
-    replace: "",
-    scenario: "a failover does not extend the lease of an idle cluster",
-    failure: /the lease expires on time/,
+    file: "node/leadership/leader-proposals.ts",
+    find: "kv.nextMaintenanceAt(), idleAt)",
+    replace: "kv.nextMaintenanceAt())",
+    scenario: "an abandoned lease ends after its TTL of serving time, however long the members ran between restarts",
+    failure: /the lease has ended after its TTL/,
   },
 };
 

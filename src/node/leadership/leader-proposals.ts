@@ -1,6 +1,6 @@
 /**
  * Proposals that a leader makes on its own: an entry carrying the lease clock reading when a lease
- * is due to expire or a queue has work, the compactions that enforce history retention, and the steps of stored
+ * is due to expire, a queue has work or leases are idle, the compactions that enforce history retention, and the steps of stored
  * schedules. No caller waits for them.
  */
 import { assert } from "../../core/assert.ts";
@@ -9,6 +9,7 @@ import { ENTRY_HEADER_BYTES } from "../../core/raft/entry.ts";
 import type { Raft } from "../../core/raft/raft.ts";
 import type { NodeContext } from "../context/node-context.ts";
 import type { PolledComponent } from "../context/node-component.ts";
+import { IDLE_ENTRY_INTERVAL_MS_MIN } from "../limits.ts";
 
 export class LeaderProposals implements PolledComponent {
   readonly #context: NodeContext;
@@ -62,7 +63,9 @@ export class LeaderProposals implements PolledComponent {
 
   #nextDueAt(): number {
     const { kv } = this.#context.state;
-    return Math.min(kv.nextDue() ?? Number.POSITIVE_INFINITY, kv.nextMaintenanceAt());
+    // Only an entry proves to a restarted cluster that it has served, and that an abandoned lease could have been renewed.
+    const idleAt = kv.clockMs + Math.max(IDLE_ENTRY_INTERVAL_MS_MIN, kv.data.leases.maxIdleMs);
+    return Math.min(kv.nextDue() ?? Number.POSITIVE_INFINITY, kv.nextMaintenanceAt(), idleAt);
   }
 
   deadline(raft: Raft, now: number): number {

@@ -32,7 +32,7 @@ export const LEASE_COUNTS_OUTAGES = 3;
 
 /**
  * Each outage counts against a lease for up to its TTL divided by this. A restarted member cannot tell an outage from the
- * idle time before it, so without this, frequent restarts would keep an abandoned lease alive. Replicated.
+ * idle time before it, so a leader keeps that time shorter (`maxIdleMs`). Replicated.
  */
 const OUTAGE_TTL_DIVISOR = 10;
 
@@ -74,6 +74,8 @@ const NO_LEASE_REFS: LeaseRefs = { count: 0, refs: [] };
 /** All leases of one state, at most LEASES_MAX. */
 export class LeaseTable {
   countWithKeys = 0;
+  /** The longest time without an entry that extends no lease if a restart takes it for an outage. */
+  maxIdleMs: number = Number.POSITIVE_INFINITY;
   readonly #slotShards: Map<string, number>[] = Array.from({ length: LEASE_TABLE_SHARDS }, () => new Map<string, number>());
   /**
    * A min-heap of slots, ordered by deadline. The first `#size` elements are in use, and the rest
@@ -93,6 +95,8 @@ export class LeaseTable {
   /** Indexed by slot. Extends only to the highest slot that has had a principal. */
   readonly #principals: (PrincipalUsage | undefined)[] = [];
   readonly #usageByPrincipal: Map<string, PrincipalUsage> = new Map();
+  /** The number of leases that an outage extends, by the binary logarithm of their TTL. */
+  readonly #extendableCounts = new Uint32Array(64);
   #size = 0;
   /**
    * True during a restore. The table then holds the leases of the final state, so none may be
@@ -188,6 +192,7 @@ export class LeaseTable {
   drain(id: string): boolean {
     const slot = this.#shard(id).get(id);
     if (slot === undefined || this.#kinds[slot] === LEASE_IMPLICIT) return false;
+    this.#countExtendable(slot, -1);
     this.#kinds[slot] = LEASE_DRAINING;
     return true;
   }
@@ -195,6 +200,14 @@ export class LeaseTable {
   /** The earliest deadline, or undefined if there are no leases. */
   get nextDue(): number | undefined {
     return this.#size === 0 ? undefined : this.#dueMs[this.#heap[0]!];
+  }
+
+  #countExtendable(slot: number, change: 1 | -1): void {
+    if (this.#kinds[slot] !== LEASE_GRANTED) return;
+    const counts = this.#extendableCounts;
+    if ((counts[Math.floor(Math.log2(Math.max(1, this.#ttlMs[slot]!)))]! += change) > 1) return;
+    const shortest = counts.findIndex((count) => count > 0);
+    this.maxIdleMs = shortest < 0 ? Number.POSITIVE_INFINITY : 2 ** shortest / OUTAGE_TTL_DIVISOR;
   }
 
   /** Adds a lease. The ID must be new, and `count` must be below LEASES_MAX. */
@@ -210,6 +223,7 @@ export class LeaseTable {
     this.#ttlMs[slot] = lease.ttlMs;
     this.#dueMs[slot] = lease.dueMs;
     this.#kinds[slot] = lease.kind;
+    this.#countExtendable(slot, 1);
     this.#singleRef[slot] = 0;
     this.#siftUp(at);
     if (lease.principal !== undefined) this.#setPrincipal(slot, lease.principal);
@@ -355,6 +369,7 @@ export class LeaseTable {
 
   #remove(id: string, slot: number): void {
     this.#shard(id).delete(id);
+    this.#countExtendable(slot, -1);
     if (this.#usageByPrincipal.size > 0) this.#clearPrincipal(slot);
     if (this.#refSets.delete(slot) || this.#singleRef[slot] !== 0) this.countWithKeys--;
     this.#singleRef[slot] = 0;
