@@ -66,3 +66,7 @@ export const SELF_SIGNED_RENEWAL_CHECK_MS = 86_400_000;
  * server takes over.
  */
 export const DATA_DIR_POLL_MS = 100;
+
+// child-command.ts
+/** How often the CLI looks for the background processes of a command that has exited. */
+export const DESCENDANTS_POLL_MS = 100;

@@ -7,7 +7,7 @@ import { isJson, parseInteger, type CliCommand, type ProcessIo } from "../comman
 import { EXIT, ExitError } from "../exit.ts";
 import { parseKeyRange, RANGE_OPTIONS, clientTargetOf, isEmptyKeyRange } from "../key-range.ts";
 import { jsonBytes, jsonKeyValue, formatBytes, formatPair } from "../output.ts";
-import { signalCommand, spawnCommand, describeSpawnError } from "../child-command.ts";
+import { ChildCommand, describeSpawnError } from "../child-command.ts";
 import { serverCommand } from "../connection.ts";
 import { onAbort } from "../../host/async/cancellation.ts";
 
@@ -95,7 +95,7 @@ function formatEventJson(event: WatchEvent, revision: number): string {
 /** Runs the command for one event and resolves when it exits. Failures are reported on stderr. */
 async function runCommandForEvent(event: WatchEvent, revision: number, command: readonly string[], io: ProcessIo): Promise<void> {
   const kv = getEventKv(event);
-  const [file = "", ...args] = command;
+  const [file = ""] = command;
   const environment = {
     ...io.environment,
     ETCD_WATCH_REVISION: String(revision),
@@ -103,20 +103,19 @@ async function runCommandForEvent(event: WatchEvent, revision: number, command: 
     ETCD_WATCH_KEY: toEnvValue(kv.keyBytes),
     ...(kv.value.length > WATCH_ENV_VALUE_BYTES_MAX ? {} : { ETCD_WATCH_VALUE: toEnvValue(kv.value) }),
   };
-  await new Promise<void>((resolve) => {
-    const child = spawnCommand(file, args, { env: environment, stdio: ["pipe", "inherit", "inherit"] });
-    const stopListening = onAbort(io.signal, () => signalCommand(child, "SIGTERM"));
-    const settle = (message: string | undefined): void => {
-      stopListening();
-      if (message !== undefined) io.printStderr(message);
-      resolve();
-    };
-    child.once("error", (error) => settle(describeSpawnError(file, error)));
-    child.once("exit", (code, signal) => settle(code === 0 ? undefined : `${file} exited with ${signal ?? `status ${code}`}`));
+  using program = new ChildCommand(command, { env: environment, stdio: ["pipe", "inherit", "inherit"] });
+  const stopListening = onAbort(io.signal, () => program.kill("SIGTERM"));
+  const child = program.process;
+  const problem = await new Promise<string | undefined>((resolve) => {
+    child.once("error", (error) => resolve(describeSpawnError(file, error)));
+    child.once("exit", (code, signal) => resolve(code === 0 ? undefined : `${file} exited with ${signal ?? `status ${code}`}`));
     // The command does not have to read its stdin.
     child.stdin?.on("error", () => {});
     child.stdin?.end(formatEventJson(event, revision));
   });
+  if (io.signal.aborted) await program.waitForDescendants();
+  stopListening();
+  if (problem !== undefined) io.printStderr(problem);
 }
 
 /** An environment variable cannot contain a NUL byte. */

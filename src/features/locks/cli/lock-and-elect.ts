@@ -1,7 +1,7 @@
 /** `lock` and `elect` hold a lock or a leadership, and `elect --listen` observes an election. */
 import { once } from "node:events";
 import type { Client } from "../../../client/client.ts";
-import type { Leadership, Election } from "../api.ts";
+import type { Election, Leadership, Lock } from "../api.ts";
 import { KEY_LOST_REASON, KeyLostError } from "../client/candidate.ts";
 import { EngineError, messageOf } from "../../../errors.ts";
 import { TIMER_MS_MAX } from "../../../host/time/clock.ts";
@@ -16,7 +16,7 @@ import {
 import { printResult, type CommandLine, type ProcessIo, type CliCommand, type CommandOutcome } from "../../../cli/command.ts";
 import { EXIT, ExitError, usageError, withAuthHint, type ExitCode } from "../../../cli/exit.ts";
 import { constants } from "node:os";
-import { signalCommand, spawnCommand, describeSpawnError } from "../../../cli/child-command.ts";
+import { ChildCommand, describeSpawnError } from "../../../cli/child-command.ts";
 import { jsonBytes, formatPair } from "../../../cli/output.ts";
 import { serverCommand, parseTimeoutMs } from "../../../cli/connection.ts";
 
@@ -32,7 +32,7 @@ const MARGIN_SHARE = 0.1;
 const NOT_RENEWED_REASON = "lease could not be renewed in time";
 
 interface LockHold {
-  readonly lock: Leadership;
+  readonly lock: Lock | Leadership;
   readonly ttlMs: number;
   /** Aborted when the command is interrupted or the lock is lost. */
   readonly signal: AbortSignal;
@@ -44,15 +44,19 @@ export const lockCommand: CliCommand = serverCommand("lock <name> [command...]")
       "until interrupted.",
   )
   .notes(
-    "COMMAND runs with D_ENGINE_LOCK_KEY and D_ENGINE_LOCK_TOKEN set. If the lock is lost, COMMAND receives SIGTERM a " +
-      "tenth of --ttl",
-    "before another client can acquire the lock, and SIGKILL as soon as one can. d-engine then exits with status 4.",
-    "On Windows, COMMAND and its descendants are terminated instead of receiving SIGTERM.",
+    "COMMAND runs with D_ENGINE_LOCK_KEY and D_ENGINE_LOCK_TOKEN set. The lock is held until its background processes have",
+    "exited too, except for daemons. A signal that would end d-engine sends SIGTERM to them all, and a second one kills them.",
+    "If the lock is lost, they receive SIGTERM a tenth of --ttl before another client can acquire it, and SIGKILL as soon as",
+    "one can. d-engine then exits with status 4. On Windows, they are terminated instead of receiving SIGTERM.",
   )
+  .option("--try", "Exit with status 1 at once if another client holds the lock")
+  .option("--wait <time>", "Exit with status 1 if the lock is not free within this time. Default: no limit")
   .addOption(TTL_OPTION)
   .runs(async (line, io) => {
     const name = line.nonEmptyPositional("name");
-    return withLockHold(line, io, { name, value: "" }, async (holding) => {
+    if (line.flag("try") && line.text("wait") !== undefined) throw usageError("--try cannot be used with --wait");
+    const waitMs = line.flag("try") ? 0 : line.durationMs("wait");
+    return withLockHold(line, io, { name, value: "", waitMs }, async (holding) => {
       if (line.rest.length > 0) return (await runWhileLocked(line.rest, holding, io)) as ExitCode;
       const { key, token } = holding.lock;
       await printResult(line, io, { key, token }, `${key}\n`);
@@ -66,10 +70,10 @@ async function runWhileLocked(
   { lock: heldLock, ttlMs, signal }: LockHold,
   io: ProcessIo,
 ): Promise<number> {
-  const [file = "", ...args] = command;
+  const [file = ""] = command;
   if (signal.aborted) return EXIT.negative;
   const env = { ...io.environment, D_ENGINE_LOCK_KEY: heldLock.key, D_ENGINE_LOCK_TOKEN: String(heldLock.token) };
-  const child = spawnCommand(file, args, { env, stdio: "inherit" });
+  using program = new ChildCommand(command, { env, stdio: "inherit" });
   const marginMs = Math.min(ttlMs * MARGIN_SHARE, LOCK_MARGIN_MS_MAX);
   // Record when the lease expires, because remainingMs() returns 0 once the lock is lost. If this process was suspended past the
   // expiry, the command must be killed without waiting for another margin.
@@ -80,18 +84,24 @@ async function runWhileLocked(
   };
   recordDeadline();
   let timer = setInterval(recordDeadline, marginMs);
-  const terminate = (): void => signalCommand(child, "SIGTERM");
+  const terminate = (): void => program.kill("SIGTERM");
   const scheduleKill = (): void => {
     clearInterval(timer);
-    timer = setTimeout(() => signalCommand(child, "SIGKILL"), Math.max(0, Math.min(marginMs, expiresAt - performance.now())));
+    timer = setTimeout(() => program.kill("SIGKILL"), Math.max(0, Math.min(marginMs, expiresAt - performance.now())));
   };
   signal.addEventListener("abort", terminate);
   heldLock.signal.addEventListener("abort", scheduleKill);
   try {
-    return await new Promise((resolve, reject) => {
+    const status = await new Promise<number>((resolve, reject) => {
+      const child = program.process;
       child.once("error", (error) => reject(usageError(describeSpawnError(file, error))));
       child.once("exit", (code, cause) => resolve(code ?? 128 + (cause === null ? 0 : constants.signals[cause])));
     });
+    await program.waitForDescendants((pids) => {
+      if (!signal.aborted)
+        io.printStderr(`d-engine: holding the lock for the background processes of ${file}: ${pids.join(" ")}`);
+    });
+    return status;
   } finally {
     clearTimeout(timer);
     signal.removeEventListener("abort", terminate);
@@ -138,7 +148,7 @@ async function observe(election: Election, signal: AbortSignal, line: CommandLin
 function withLockHold(
   line: CommandLine,
   io: ProcessIo,
-  { name, value }: { readonly name: string; readonly value: string },
+  { name, value, waitMs }: { readonly name: string; readonly value: string; readonly waitMs?: number | undefined },
   use: (hold: LockHold) => Promise<ExitCode>,
 ): Promise<CommandOutcome> {
   const ttlMs = (line.number("ttl") ?? TTL_SECONDS_DEFAULT) * 1_000;
@@ -147,18 +157,22 @@ function withLockHold(
     const election = client.election(name);
     // A campaign waits out any outage, but the command must fail if there is no quorum to begin with.
     await election.leader({ signal });
-    const lock = await election.campaign({ value, leaseTtlMs: ttlMs, signal }).catch((error: unknown) => {
-      if (io.signal.aborted) return undefined;
+    const options = { leaseTtlMs: ttlMs, signal };
+    const acquiring = waitMs === 0 ? client.tryLock(name, options) : election.campaign({ ...options, value, timeoutMs: waitMs });
+    const lock = await acquiring.catch((error: unknown) => {
+      if (io.signal.aborted || (EngineError.is(error, "TIMEOUT") && error.details.waitedFor === "lock")) return undefined;
       throw signal.aborted ? lostError(name, NOT_RENEWED_REASON) : error;
     });
-    if (lock === undefined) return EXIT.negative;
+    if (lock === undefined && io.signal.aborted) return EXIT.negative;
+    if (lock === undefined) throw new ExitError(EXIT.negative, `${name} is held by another client`);
     try {
       const code = await use({ lock, ttlMs, signal: AbortSignal.any([io.signal, lock.signal]) });
       if (lock.signal.aborted) throw lostError(name, await diagnoseLoss(client, lock));
       return code;
     } finally {
       const wasLost = lock.signal.aborted;
-      await lock.resign({ timeoutMs: wasLost ? LOST_LOCK_CALL_TIMEOUT_MS : parseTimeoutMs(line) }).catch((error: unknown) => {
+      const release = "resign" in lock ? lock.resign : lock.release;
+      await release({ timeoutMs: wasLost ? LOST_LOCK_CALL_TIMEOUT_MS : parseTimeoutMs(line) }).catch((error: unknown) => {
         if (!wasLost)
           io.printStderr(`failed to release ${name}, which may stay held until its lease expires: ${messageOf(error)}`);
       });
@@ -178,7 +192,7 @@ function lostError(name: string, cause: string): ExitError {
 }
 
 /** A holder does not learn why its renewals failed, so this checks whether the user still has access to the key. */
-async function diagnoseLoss(client: Client, { key, signal }: Leadership): Promise<string> {
+async function diagnoseLoss(client: Client, { key, signal }: Lock | Leadership): Promise<string> {
   const isDenial = (error: unknown): boolean =>
     EngineError.is(error, "PERMISSION_DENIED") || EngineError.is(error, "UNAUTHENTICATED");
   const error = await client

@@ -1,11 +1,10 @@
 /** `queue work` runs a program for each job. */
-import type { ChildProcess } from "node:child_process";
 import { once } from "node:events";
 import type { QueueJob, QueueJobContext } from "../api.ts";
 import { messageOf } from "../../../errors.ts";
 import { onAbort } from "../../../host/async/cancellation.ts";
 import { TIMER_MS_MAX } from "../../../host/time/clock.ts";
-import { describeSpawnError, signalCommand, spawnCommand } from "../../../cli/child-command.ts";
+import { ChildCommand, describeSpawnError } from "../../../cli/child-command.ts";
 import { withClient, TTL_OPTION, NAMESPACE_OPTION, TTL_SECONDS_DEFAULT, type ClientUse } from "../../../cli/client.ts";
 import { parseInteger, type CliCommand } from "../../../cli/command.ts";
 import { EXIT, usageError } from "../../../cli/exit.ts";
@@ -24,7 +23,7 @@ const JOB_KILL_DELAY_MS = 500;
 const JOB_STDERR_TAIL_BYTES = 400;
 /** EX_DATAERR of sysexits.h. */
 const NO_RETRY_STATUS = 65;
-/** In a process group of its own, a program is spared the terminal's Ctrl-C, and can be stopped with its descendants. */
+/** In a process group of its own, a program is spared the terminal's Ctrl-C. */
 const HAS_PROCESS_GROUPS = process.platform !== "win32";
 
 export const workCommand: CliCommand = serverCommand("queue work <queue> [command...]")
@@ -55,13 +54,9 @@ export const workCommand: CliCommand = serverCommand("queue work <queue> [comman
         `d-engine: ${jobId === undefined ? "" : `job ${escapeControlChars(formatCell(jobId))}: `}` +
           messageOf(error).split("\n", 1)[0],
       );
-    const children = new Set<ChildProcess>();
-    // A second interrupt exits at once.
-    const killAll = (): void => children.forEach((child) => signalProcessGroup(child, "SIGKILL"));
-    process.once("exit", killAll);
     const unrunnable = new AbortController();
     const run = async (job: QueueJob, context: QueueJobContext): Promise<unknown> => {
-      const [file = "", ...args] = line.rest;
+      const [file = ""] = line.rest;
       const input = `${jsonTextOf(job.data) ?? "null"}\n`;
       if (`${job.id}${job.name}${job.group}`.includes("\0"))
         throw new Error("its ID, name or group contains a NUL character, which an environment variable cannot hold");
@@ -72,17 +67,14 @@ export const workCommand: CliCommand = serverCommand("queue work <queue> [comman
         D_ENGINE_JOB_ATTEMPT: `${job.attempt}`,
         D_ENGINE_JOB_TOKEN: `${context.token}`,
       };
-      const child = spawnCommand(file, args, { env: { ...io.environment, ...variables }, detached: HAS_PROCESS_GROUPS });
-      children.add(child);
+      using program = new ChildCommand(line.rest, { env: { ...io.environment, ...variables }, detached: HAS_PROCESS_GROUPS });
       try {
-        return await waitForResult(child, input, context);
+        return await waitForResult(program, input, context);
       } catch (error) {
         if (!["ENOENT", "EACCES"].includes((error as NodeJS.ErrnoException).code ?? "")) throw error;
         // A mistyped command must not use up the attempts of every job.
         unrunnable.abort(usageError(describeSpawnError(file, error)));
         return context.snooze(0);
-      } finally {
-        children.delete(child);
       }
     };
     const work: ClientUse = async (client, signal) => {
@@ -95,10 +87,11 @@ export const workCommand: CliCommand = serverCommand("queue work <queue> [comman
       unrunnable.signal.throwIfAborted();
       return EXIT.ok;
     };
-    return await withClient(line, io, work, { maxOutageMs: TIMER_MS_MAX }).finally(() => process.off("exit", killAll));
+    return await withClient(line, io, work, { maxOutageMs: TIMER_MS_MAX });
   });
 
-async function waitForResult(child: ChildProcess, input: string, context: QueueJobContext): Promise<unknown> {
+async function waitForResult(program: ChildCommand, input: string, context: QueueJobContext): Promise<unknown> {
+  const child = program.process;
   const chunks: Buffer[] = [];
   let outputBytes = 0;
   let errorTail = Buffer.alloc(0);
@@ -112,14 +105,15 @@ async function waitForResult(child: ChildProcess, input: string, context: QueueJ
     process.stderr.write(chunk, () => child.stderr!.resume());
   });
   const undo = onAbort(context.signal, () => {
-    signalProcessGroup(child, "SIGTERM");
+    program.kill("SIGTERM");
     setTimeout(() => {
-      signalProcessGroup(child, "SIGKILL");
-      // A descendant that has left the process group may still hold the pipes.
+      program.kill("SIGKILL");
+      // A descendant that could not be found may still hold the pipes.
       for (const stream of child.stdio) stream?.destroy();
     }, JOB_KILL_DELAY_MS);
   });
-  const [status, signal] = (await once(child, "close").finally(undo)) as [number | null, string | null];
+  const closed = once(child, "close") as Promise<[number | null, string | null]>;
+  const [status, signal] = await closed.finally(() => program.waitForDescendants()).finally(undo);
   context.signal.throwIfAborted();
   if (status === NO_RETRY_STATUS) context.disableRetries();
   const ending = status === null ? `was killed by ${signal}` : `exited with status ${status}`;
@@ -136,14 +130,4 @@ async function waitForResult(child: ChildProcess, input: string, context: QueueJ
 function parseOutput(text: string): unknown {
   const decoded = decodeValue(Buffer.from(text), true);
   return decoded === undefined ? text : decoded.value;
-}
-
-function signalProcessGroup(child: ChildProcess, signal: NodeJS.Signals): void {
-  if (child.pid === undefined) return;
-  try {
-    if (HAS_PROCESS_GROUPS) process.kill(-child.pid, signal);
-    else if (child.exitCode === null && child.signalCode === null) signalCommand(child, signal);
-  } catch {
-    // All of its processes have exited.
-  }
 }
