@@ -60,6 +60,9 @@ export interface Cluster {
    * member. Resolves once this node follows the new leader and that leader has committed an entry,
    * or immediately if `to` is already the leader.
    *
+   * For an hour, the old leader then leads only if no other member can, whatever its priority. Moving the leadership back to it
+   * ends that.
+   *
    * Writes stall during the transfer: for a few milliseconds, or for an election timeout if the
    * target does not respond.
    *

@@ -42,6 +42,7 @@ export interface Finding {
     | "quota"
     | "queue"
     | "machine"
+    | "task"
     | "event-loop";
   /** "critical" if the cluster is failing requests or risking data, or is about to. */
   readonly severity: "warning" | "critical";

@@ -5,6 +5,7 @@ import { LOCK_NODE } from "./locks/node/feature.ts";
 import { MACHINE_NODE } from "./machines/node/feature.ts";
 import { QUEUE_NODE } from "./queues/node/feature.ts";
 import { LIMITER_NODE } from "./rate-limits/node/feature.ts";
+import { TASK_NODE } from "./tasks/node/feature.ts";
 import { WEB_SESSION_NODE } from "./web-sessions/node/feature.ts";
 import type { NodeFeature } from "../node/feature-hooks.ts";
 
@@ -16,4 +17,5 @@ export const NODE_FEATURES: readonly NodeFeature[] = [
   LOCK_NODE,
   CHANNEL_NODE,
   MACHINE_NODE,
+  TASK_NODE,
 ];

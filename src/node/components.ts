@@ -12,7 +12,13 @@ import type { NodeContext } from "./context/node-context.ts";
 import { isPolled, type FrameHandlers, type NodeComponent, type PolledComponent } from "./context/node-component.ts";
 import type { InternalWrite } from "../protocol/internal-write.ts";
 import type { MachineRestorer, NodeMachine } from "./persistence/node-machine.ts";
-import { FRAME_FULL_DISK, FRAME_MOVE_LEADER, FRAME_MOVE_LEADER_RESPONSE, FRAME_PRIORITY } from "./frames/cluster-frames.ts";
+import {
+  FRAME_EXCLUSIONS,
+  FRAME_FULL_DISK,
+  FRAME_MOVE_LEADER,
+  FRAME_MOVE_LEADER_RESPONSE,
+  FRAME_PRIORITY,
+} from "./frames/cluster-frames.ts";
 import {
   FRAME_FORWARD,
   FRAME_FORWARD_ACK,
@@ -27,6 +33,7 @@ import { FRAME_DIAGNOSTICS_REQUEST, FRAME_DIAGNOSTICS_RESPONSE } from "./frames/
 import { TimeMarks } from "./leadership/time-marks.ts";
 import { LeaderProposals } from "./leadership/leader-proposals.ts";
 import { LeadershipTransfers } from "./leadership/leadership-transfers.ts";
+import { LeaderExclusions } from "./leadership/leader-exclusions.ts";
 import { LeaderPriorities } from "./leadership/leader-priorities.ts";
 import { SlowDiskTransfer } from "./leadership/slow-disk-transfer.ts";
 import { SpaceAlarms } from "./membership/integrity/space-alarms.ts";
@@ -129,7 +136,8 @@ export function createComponents(context: NodeContext, host: ComponentHost): Com
   const readLeases = new ReadLeases(context, (call, at, serve) => calls.read(call, at, serve));
   const output = new RaftOutput(context, { reads, probe: membership.leaderProbe, snapshots, monitor, wake });
   monitor.writingSince = () => output.writingSince;
-  const transfers = new LeadershipTransfers(context, (call, timeoutMs, done) =>
+  const exclusions = new LeaderExclusions(context);
+  const transfers = new LeadershipTransfers(context, exclusions, (call, timeoutMs, done) =>
     calls.read({ call, timeoutMs, consistency: "linearizable", minRevision: 0 }, now(), done),
   );
   const fullDisk = new FullDisk(context, { snapshots, write });
@@ -171,6 +179,7 @@ export function createComponents(context: NodeContext, host: ComponentHost): Com
     quota,
     fullDisk,
     new SlowDiskTransfer(context, output, spaceAlarms),
+    exclusions,
     priorities,
     readLeases,
     // A leader serves its own request for a read lease.
@@ -200,6 +209,7 @@ export function createComponents(context: NodeContext, host: ComponentHost): Com
     [FRAME_SNAPSHOT_REQUEST]: (from, bytes, raft, at) => snapshots.onRequest(from, bytes, raft, at),
     [FRAME_MOVE_LEADER]: (from, bytes, raft) => transfers.onMoveLeader(from, bytes, raft),
     [FRAME_MOVE_LEADER_RESPONSE]: (from, bytes, raft, at) => transfers.onResponse(from, bytes, raft, at),
+    [FRAME_EXCLUSIONS]: (_from, bytes, raft) => exclusions.onExclusions(bytes, raft),
     [FRAME_PRIORITY]: (from, bytes, raft, at) => priorities.onPriority(from, bytes, raft, at),
     [FRAME_WALL_CLOCK]: (from, bytes, raft, at) => timeMarks.onWallClock(from, bytes, raft, at),
     [FRAME_BACKUP_REPORT]: (from, bytes, raft, at) => backup.onPeerReport(from, bytes, raft, at),

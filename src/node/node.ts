@@ -144,6 +144,7 @@ export class Node {
       log,
       read: (call, now, serve) => this.#components.calls.read(call, now, serve),
       write: (write) => this.#components.calls.writeInternal(write),
+      leadershipConfirmedAt: (term) => (this.#raft?.term === term ? this.#raft.leadershipConfirmedAt() : undefined),
       leaseClock: () => this.#raft?.leaseClock() ?? this.#state.clockMs,
       featureLevel: () => this.#raft?.configuration.featureLevel ?? FEATURE_LEVEL_MIN,
       clusterId: () => this.#membership.identity.clusterId,

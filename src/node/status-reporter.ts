@@ -105,7 +105,8 @@ export class StatusReporter {
     const spaceAlarms = this.#sources.spaceAlarms.fullPeers;
     const corruptMembers = membership.divergedMembers;
     const peerProblems = membership.peerProblems.messages;
-    const { alivePeers, downPeers, hasTriedPeers } = membership.reportedLiveness;
+    const { alivePeers, downPeers, silentPeers, hasTriedPeers } = membership.reportedLiveness;
+    const isExcluded = raft?.isExcludedFromLeadership(raft.id) === true;
     const { kv } = this.#context.state;
     const isAuthEnabled = kv.authStore.isEnabled;
     const { requests: ledgerRequests, problem: ledgerProblem } = membership.ledger;
@@ -133,6 +134,8 @@ export class StatusReporter {
     inputs.observe(peerProblems);
     inputs.observe(alivePeers);
     inputs.observe(downPeers);
+    inputs.observe(silentPeers);
+    inputs.observe(isExcluded);
     inputs.observe(hasTriedPeers);
     inputs.observe(isAuthEnabled);
     inputs.observe(ledgerRequests);
@@ -187,6 +190,9 @@ export class StatusReporter {
       peerProblemCodes: membership.peerProblems.codes,
       unreachableMembers: membership.peerProblems.unreachable,
       ...(downPeers.length === 0 ? {} : { downPeers }),
+      ...(silentPeers.length === 0 ? {} : { silentPeers }),
+      ...(isExcluded ? { isExcluded } : {}),
+      electionTimeoutMs: options.electionTimeoutMs,
       isAuthEnabled,
       ...(raft?.configuration.isSealed === true ? { isSealed: true } : {}),
       ...(ancestorId === undefined ? {} : { ancestorId }),

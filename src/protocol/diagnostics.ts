@@ -102,7 +102,7 @@ export interface MemberReport {
   readonly backupLagMs?: number;
   /** Problems with the application's work, such as a queue without a worker. Only the leader reports them. */
   readonly findings?: readonly {
-    readonly check: "queue" | "quota" | "machine";
+    readonly check: "queue" | "quota" | "machine" | "task";
     readonly severity: "warning" | "critical";
     readonly message: string;
     readonly advice: string;

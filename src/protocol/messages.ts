@@ -179,7 +179,7 @@ export type ToNode =
       readonly peerPortWarning?: string | undefined;
     }
   /** Transfers leadership. If `to` is undefined, the target is the member with the most up-to-date log. */
-  | (TimedCall & { readonly kind: "moveLeader"; readonly to: string | undefined })
+  | (TimedCall & { readonly kind: "moveLeader"; readonly to: string | undefined; readonly isAutomatic?: true })
   /**
    * Asks the leader to remove, promote or demote a member, or to raise the feature level. The node
    * replaces level 0 with the newest that any member supports.
@@ -210,6 +210,7 @@ export type ToNode =
       /** The identity under which renewals are authorized. Defaults to the application. */
       readonly caller?: Caller | undefined;
     }
+  | LeadershipKeepAliveCall
   /** Revokes these leases for a thread that is exiting, and then sets `isDone`, which is shared. Never leaves its process. */
   | {
       readonly kind: "revokeAtExit";
@@ -304,6 +305,15 @@ export type NodeState =
   | { readonly kind: "removed" }
   | { readonly kind: "closed" };
 
+/** Keeps `slot` ahead while this member leads in the term, until the call is canceled. Never leaves its process. */
+export interface LeadershipKeepAliveCall {
+  readonly kind: "keepAlive";
+  readonly call: CallId;
+  readonly term: number;
+  readonly ttlMs: number;
+  readonly slot: SharedArrayBuffer;
+}
+
 /** The node's status, reported whenever any part of it changes. */
 export interface NodeStatus {
   readonly state: NodeState;
@@ -349,6 +359,12 @@ export interface NodeStatus {
   readonly unreachableMembers?: readonly string[];
   /** The peers that have stopped accepting connections, which suggests that their processes have exited. */
   readonly downPeers?: readonly string[];
+  /** On a leader, the peers that it has not heard from for an election timeout. Unlike `members.alive`, without hysteresis. */
+  readonly silentPeers?: readonly string[];
+  /** Set while the leadership stays away from this member, because it has been moved from here on request. */
+  readonly isExcluded?: true;
+  /** Absent in 1.0.0-rc.5 and etcd. */
+  readonly electionTimeoutMs?: number;
   /** Whether auth is enabled, as far as this member has applied the log. Not used for authorization. */
   readonly isAuthEnabled?: boolean;
   /** Present if the node was opened with a ledger. */

@@ -9,6 +9,7 @@ import type { CallId, ToNode } from "../protocol/messages.ts";
 import type { InternalWrite } from "../protocol/internal-write.ts";
 import { revokeAtExit } from "../protocol/leases/exit-revocation.ts";
 import { KeepAliveManager, type KeepAliveCall } from "../protocol/leases/lease-keep-alive.ts";
+import type { ConfirmLeadership } from "../protocol/leases/leadership-keep-alive.ts";
 import { assert } from "../core/assert.ts";
 import { REMOTE_KEEP_ALIVE_POLL_MS } from "./limits.ts";
 
@@ -32,6 +33,7 @@ export interface LeaseRenewerOptions {
   /** Stops the thread after this long without leases. By default it runs until close(). */
   readonly threadIdleMs?: number;
   readonly write: (write: InternalWrite) => void;
+  readonly confirmLeadership?: ConfirmLeadership;
   onLost(call: CallId): void;
   log(record: LogRecord): void;
 }
@@ -57,6 +59,7 @@ export class LeaseRenewer implements RenewalThreadEvents {
       };
     this.#keepAlive = new KeepAliveManager({
       clock: options.clock,
+      confirmLeadership: options.confirmLeadership,
       write: (write) => options.write({ ...write, done: thenSchedule(write.done), failed: thenSchedule(write.failed) }),
       post: (message) => {
         if (message.kind === "lost") this.onLost(message.call);

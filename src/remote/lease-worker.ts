@@ -68,6 +68,7 @@ if (port !== null) {
     clock,
     log,
     write: (write) => router.write(write),
+    confirmLeadership: (...request) => router.confirmLeadership(...request),
     onLost: (call) => emit({ kind: "lost", call }),
   });
   port.on("message", (message: LeaseWorkerMessage) => {

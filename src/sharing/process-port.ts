@@ -144,6 +144,7 @@ export class ProcessPort extends ReconnectingPort implements EnginePort {
       clock,
       log,
       write: (write) => this.#router.write(write),
+      confirmLeadership: (...request) => this.#router.confirmLeadership(...request),
       onLost: (call) => this.deliver([{ kind: "lost", call }]),
       startThread: this.canRevokeAtExit ? (events) => startLeaseThread({ directory }, log, events) : undefined,
       threadIdleMs: LEASE_THREAD_IDLE_MS,

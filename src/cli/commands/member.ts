@@ -182,7 +182,7 @@ export const memberCommands: readonly CliCommand[] = [
 ];
 
 export const moveLeader: CliCommand = remoteCommand("move-leader <name-or-id>")
-  .description("Transfer leadership to a voter.")
+  .description("Transfer leadership to a voter. It stays away from the old leader for an hour, unless you move it back.")
   .runs(async (remote, line, io) => {
     const id = await selectedId(remote, line);
     if (!(await tryChangeMember(remote, "moveLeader", id))) await moveEtcdLeader(id, line, io);

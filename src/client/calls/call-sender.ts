@@ -99,7 +99,7 @@ export abstract class CallSender {
 
   /** If `to` is undefined, the most up-to-date voter takes over. */
   moveLeader(to: string | undefined, timeoutMs: Timeout): InFlightCall<"leaderMoved"> {
-    return this.request(timeoutMs, (call) => ({ kind: "moveLeader", call, to, timeoutMs }), true);
+    return this.request(timeoutMs, (call) => ({ kind: "moveLeader", call, to, timeoutMs, isAutomatic: true }), true);
   }
 
   changeMember(change: ClusterChange, timeoutMs: Timeout): InFlightCall<"memberChanged"> {

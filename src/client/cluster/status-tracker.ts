@@ -13,6 +13,7 @@ import { TAKEOVER_WARNING_MS } from "../limits.ts";
 import { type LogRecord, callLogger } from "../settings.ts";
 import type { Timer } from "../../host/time/clock.ts";
 import { LatestValue } from "./latest-value.ts";
+import { OwnLeadership } from "./own-leadership.ts";
 
 /**
  * The election after a leadership transfer normally takes milliseconds, so a warning is logged if
@@ -27,6 +28,7 @@ export class StatusTracker {
   readonly state: LatestValue<EngineState>;
   readonly leader: LatestValue<LeaderInfo | undefined>;
   readonly members: LatestValue<Members>;
+  readonly ownLeadership: OwnLeadership;
   /** Called after each update from the node. */
   onUpdate: (() => void) | undefined;
   /** Receives the errors that would be logged if there were a logger. */
@@ -50,6 +52,7 @@ export class StatusTracker {
   constructor(context: ClientContext, status: NodeStatus) {
     this.#context = context;
     this.#status = status;
+    this.ownLeadership = new OwnLeadership(context, () => this.#status);
     this.state = new LatestValue(toEngineState(status));
     this.leader = new LatestValue(toLeaderInfo(status));
     this.members = new LatestValue(toMembers(status.members, this.leader.value?.id));

@@ -8,10 +8,10 @@ import type { ClientContext } from "../calls/client-context.ts";
 import type { LeaseId } from "../kv.ts";
 import { LocalLease, type LocalLeaseDependencies } from "./local-lease.ts";
 import type { FeatureLeases } from "./feature-leases.ts";
-import type { Call } from "../../protocol/call-table.ts";
+import type { LeaseKeepAliveCall } from "../../protocol/leases/lease-keep-alive.ts";
 import { APP_PULSE_INTERVAL_MS_MAX } from "../limits.ts";
 
-type Renewal = Pick<Call<"keepAlive">, "sentAt" | "maxAppLagMs" | "caller">;
+type Renewal = Pick<LeaseKeepAliveCall, "sentAt" | "maxAppLagMs" | "caller">;
 
 export class HeldLeases {
   readonly ofFeatures: FeatureLeases;

@@ -32,6 +32,12 @@ export function leaseUntil(state: RaftState): number {
   return until > Math.max(0, sentAt) ? until : 0;
 }
 
+/** Returns the latest time at which a quorum is known to have followed this leader. */
+export function confirmedAt(state: RaftState): number {
+  const isOwnQuorum = quorumHeardAt(state) === Number.POSITIVE_INFINITY;
+  return Math.min(isOwnQuorum ? state.now : state.lease.confirmedSentAt, state.servesUntil);
+}
+
 /** Records that a quorum has confirmed the round sent at `sentAt`. */
 export function onRoundConfirmed(state: RaftState, round: number, sentAt: number): void {
   if (round >= state.lease.minRound) state.lease.confirmedSentAt = Math.max(state.lease.confirmedSentAt, sentAt);

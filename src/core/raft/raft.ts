@@ -29,7 +29,7 @@ import { advanceCommit, appendConfiguration } from "./commit.ts";
 import type { Configuration, MemberId, Win } from "./configuration.ts";
 import type { Entry } from "./entry.ts";
 import { onAppendEntries, onHeartbeat, appendReply } from "./follower.ts";
-import { leaseUntil, detectSuspension } from "./leader-lease.ts";
+import { confirmedAt, leaseUntil, detectSuspension } from "./leader-lease.ts";
 import type { ClockMark } from "./lease-clock.ts";
 import {
   changeAddresses,
@@ -569,6 +569,11 @@ export class Raft {
     return leaseUntil(this.#state);
   }
 
+  /** Returns the latest monotonic time at which a quorum is known to have followed this leader, or undefined in other roles. */
+  leadershipConfirmedAt(): number | undefined {
+    return this.#state.role === "leader" ? confirmedAt(this.#state) : undefined;
+  }
+
   /**
    * Sets the shortest `electionTimeoutMs` among the peers. Their promises not to vote depend on
    * it, so it caps the leader lease, including one that is already confirmed.
@@ -590,6 +595,15 @@ export class Raft {
    */
   transferLeadership(to: MemberId | undefined): string | undefined {
     return transferLeadership(this.#state, to);
+  }
+
+  /** Sets the members that are the last choice for a transfer without a target. Elections ignore it. */
+  excludeFromLeadership(members: readonly MemberId[]): void {
+    this.#state.excluded = members;
+  }
+
+  isExcludedFromLeadership(member: MemberId): boolean {
+    return this.#state.excluded.includes(member);
   }
 
   /**

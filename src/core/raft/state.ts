@@ -137,6 +137,8 @@ export class RaftState {
   retryDue = 0;
   readonly lease: LeaderLeaseState = new LeaderLeaseState();
   transfer: Transfer | undefined;
+  /** The members to which the leadership is transferred only by name, or if no other can take it. */
+  excluded: readonly MemberId[] = [];
 
   /**
    * This follower's current catch-up round: the commit index when it started, and whether another

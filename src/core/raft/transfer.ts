@@ -60,19 +60,20 @@ function sendTimeoutNow(state: RaftState, to: MemberId): void {
 
 /**
  * Returns the voter with the longest log among those heard from within an election timeout. Voters
- * that are being probed, as after a broken connection, rank last.
+ * that are being probed, as after a broken connection, rank last, and excluded ones just before them.
  */
 function bestTransferTarget(state: RaftState): Progress | undefined {
   let best: Progress | undefined;
   for (const progress of state.progress.values()) {
     if (!isTransferTarget(state.configuration, progress.id)) continue;
     if (progress.heardAt + state.timing.electionTimeoutMs <= state.now) continue;
-    if (best === undefined || isBetterTarget(progress, best)) best = progress;
+    if (best === undefined || isBetterTarget(state, progress, best)) best = progress;
   }
   return best;
 }
 
-function isBetterTarget(a: Progress, b: Progress): boolean {
+function isBetterTarget({ excluded }: RaftState, a: Progress, b: Progress): boolean {
   const isReplicating = a.state === "replicate";
-  return isReplicating === (b.state === "replicate") ? a.matchIndex > b.matchIndex : isReplicating;
+  if (isReplicating !== (b.state === "replicate")) return isReplicating;
+  return excluded.includes(a.id) === excluded.includes(b.id) ? a.matchIndex > b.matchIndex : excluded.includes(b.id);
 }

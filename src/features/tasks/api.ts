@@ -36,7 +36,7 @@ export interface SingletonOptions extends TaskOptions {
   readonly restartDelayMs?: number | undefined;
 }
 
-/** `restartDelayMs` applies after the function has thrown. */
+/** `restartDelayMs` applies after the function has thrown. `maxAppLagMs` defaults to 10,000. */
 export type WhileLeaderOptions = Omit<SingletonOptions, "rebalance" | "ifReturned" | "maxHoldMs">;
 
 /** "running" while the function runs on this replica. The lock passes on only once it has settled, even after close(). */

@@ -1,6 +1,23 @@
 /** The defaults, intervals and shared limits of this feature. */
 
-// client/leader-task.ts
+// client/leader-takeover.ts
+/**
+ * A follower takes the leadership once the work has had no holder for `absenceMs`, or has been failing for `failingMs`, and after
+ * waiting `turnMs` for each voter before it. It then backs off, as it does after a failure of its own, until the work has run
+ * anywhere for `stableMs`.
+ */
+export const TAKEOVER = {
+  absenceMs: 4_000,
+  failingMs: 10_000,
+  turnMs: 1_000,
+  stableMs: 60_000,
+  backoffMsMin: 600_000,
+  backoffMsMax: 7_200_000,
+} as const;
+
+// client/leader-task.ts, client/predecessors.ts
+/** The default `maxAppLagMs` of whileLeader(). With the default lease, hung work then moves within 30 seconds. */
+export const LEADER_APP_LAG_MS_DEFAULT = 10_000;
 /** How long a new leader waits for the function of a predecessor that is still running, as long as close() would by default. */
 export const PREDECESSOR_GRACE_MS = 5_000;
 /** How often it checks meanwhile. */

@@ -31,8 +31,8 @@ export async function taskMetrics(lister: Lister, { logs: all }: RunLogPage): Pr
   const perSchedule = (name: string, help: string, read: (schedule: ScheduleInfo) => number | undefined): FeatureMetric =>
     gauge(name, help, (task) => ("replicas" in task ? read(task) : undefined));
   const hasDuration = ({ durationMs }: TaskRun): boolean => durationMs !== undefined;
-  const runs = schedules.flatMap(({ name, totals }) =>
-    Object.entries(totals).map(([outcome, value]) => ({ labels: { name: escapeLabel(name), kind: "schedule", outcome }, value })),
+  const runs = tasks.flatMap(({ name, kind, totals }) =>
+    Object.entries(totals).map(([outcome, value]) => ({ labels: { name: escapeLabel(name), kind, outcome }, value })),
   );
   const failing = (["schedule", "singleton"] as const).map((kind) => {
     return { labels: { kind }, value: all.filter((task) => task.log.kind === kind && isFailing(task)).length };
@@ -44,7 +44,12 @@ export async function taskMetrics(lister: Lister, { logs: all }: RunLogPage): Pr
       "The number of schedules whose last run failed, and of singletons that failed recently.",
       failing,
     ),
-    privateMetric("counter", "task_runs_total", "Total number of a schedule's runs in the cluster, by outcome.", runs),
+    privateMetric(
+      "counter",
+      "task_runs_total",
+      "Total number of a task's runs in the cluster, by outcome. A singleton counts only recent failures, and takeovers as lost.",
+      runs,
+    ),
     gauge(
       "task_consecutive_failures",
       "The number of failed or lost runs since the last success.",

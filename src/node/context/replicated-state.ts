@@ -63,6 +63,8 @@ export interface StateHost {
    * proposes.
    */
   leaseClock(): number;
+  /** Returns when a quorum last confirmed that this member leads in the term, or undefined if it does not. */
+  leadershipConfirmedAt(term: number): number | undefined;
   /** Returns the cluster's feature level according to this member's log. */
   featureLevel(): number;
   /** Empty until the cluster has been bootstrapped. */

@@ -159,7 +159,12 @@ export class KvState implements ReplicatedState {
     this.leaseClients = this.#lookups.clients;
     this.#maintenance = new MaintenanceCalls(this.#context);
     this.#readers = [this.#ranges, this.#leases, this.#lookups, this.#maintenance];
-    this.#keepAlives = new KeepAliveManager({ clock, write: (write) => host.write(write), post });
+    this.#keepAlives = new KeepAliveManager({
+      clock,
+      write: (write) => host.write(write),
+      post,
+      confirmLeadership: (term, _timeoutMs, done) => done(host.leadershipConfirmedAt(term)),
+    });
     this.#authSubscribers = new AuthSubscribers(host, machine);
     this.#pinnedHistory = new PinnedHistoryLimiter(this.#maintenance, this.#ranges, options.minPinnedHistoryBytes);
     this.handlers = this.#createHandlers();

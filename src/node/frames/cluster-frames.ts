@@ -3,7 +3,7 @@ import { isMemberId } from "../../core/raft/configuration-codec.ts";
 import { jsonFrame, isAbsentOr, isOneOf, type JsonFrame } from "./json-frame.ts";
 import { encodeText } from "../../host/text.ts";
 import { isCount } from "../../core/count.ts";
-import { CLIENT_ADDRESSES_MAX } from "../../core/limits.ts";
+import { CLIENT_ADDRESSES_MAX, MEMBERS_MAX } from "../../core/limits.ts";
 import type { MemberId } from "../../core/raft/configuration.ts";
 import { CLIENT_ADDRESS_BYTES_MAX, LEADER_PRIORITY_MAX } from "../limits.ts";
 import { isListOf } from "../../core/ascii-json.ts";
@@ -13,6 +13,7 @@ export const FRAME_MOVE_LEADER = 35;
 export const FRAME_MOVE_LEADER_RESPONSE = 36;
 export const FRAME_FULL_DISK = 37;
 export const FRAME_PRIORITY = 46;
+export const FRAME_EXCLUSIONS = 61;
 
 /**
  * Asks the leader of `term` to transfer leadership to `to`, or else to the member with the most
@@ -85,4 +86,25 @@ export const fullDiskFrame: JsonFrame<FullDiskFrame> = jsonFrame(FRAME_FULL_DISK
 /** Reports the sender's leadership priority to the leader. */
 export const priorityFrame: JsonFrame<{ readonly priority: number }> = jsonFrame(FRAME_PRIORITY, {
   priority: (value): value is number => isCount(value) && value <= LEADER_PRIORITY_MAX,
+});
+
+interface Exclusion {
+  readonly id: MemberId;
+  readonly untilMs: number;
+}
+
+/** The members that should not lead, as of the move at `atMs`. Times are on the lease clock. */
+export interface ExclusionsFrame {
+  readonly atMs: number;
+  readonly exclusions: readonly Exclusion[];
+}
+
+function isExclusion(value: unknown): value is Exclusion {
+  const { id, untilMs } = (value ?? {}) as Partial<Exclusion>;
+  return isMemberId(id) && isCount(untilMs);
+}
+
+export const exclusionsFrame: JsonFrame<ExclusionsFrame> = jsonFrame(FRAME_EXCLUSIONS, {
+  atMs: isCount,
+  exclusions: (value): value is readonly Exclusion[] => isListOf(value, MEMBERS_MAX, isExclusion),
 });

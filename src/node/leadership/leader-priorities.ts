@@ -6,6 +6,8 @@
  * to lead: when it is closing, its disk is full, or its data has diverged. The leader waits until
  * the reports have been steady for a while. It backs off after each attempt, because the target may
  * hand leadership back, for example because of a slow disk.
+ *
+ * An excluded member (leader-exclusions.ts) ranks below every priority.
  */
 import type { MemberId } from "../../core/raft/configuration.ts";
 import type { Raft } from "../../core/raft/raft.ts";
@@ -46,7 +48,8 @@ export class LeaderPriorities implements PolledComponent {
   }
 
   isIdle(raft: Raft): boolean {
-    return raft.role === "leader" ? this.#reports.size === 0 : this.#context.options.priority === 0;
+    if (raft.role === "leader") return this.#reports.size === 0;
+    return this.#context.options.priority === 0 && (raft.leader === undefined || !raft.isExcludedFromLeadership(raft.leader));
   }
 
   poll(raft: Raft, now: number): void {
@@ -87,7 +90,8 @@ export class LeaderPriorities implements PolledComponent {
       if (raft.term !== this.#term || !this.#isValid(report, now)) this.#reports.delete(id);
     if (now < this.#nextAttemptAt || phase !== "open" || !raft.ready || !isConfigurationSettled(raft)) return;
     const isEligible = ([id, { priority, since }]: readonly [MemberId, PriorityReport]): boolean =>
-      priority > options.priority &&
+      (priority > options.priority || raft.isExcludedFromLeadership(raft.id)) &&
+      !raft.isExcludedFromLeadership(id) &&
       now >= since + PRIORITY_STEADY_TIMEOUTS * electionTimeoutMs &&
       raft.configuration.incoming.includes(id) &&
       hasCaughtUp(raft, id);
@@ -99,6 +103,8 @@ export class LeaderPriorities implements PolledComponent {
     this.#nextAttemptAt = now + this.#backoffTimeouts * electionTimeoutMs;
     this.#backoffTimeouts = nextBackoff(this.#backoffTimeouts, PRIORITY_BACKOFF_TIMEOUTS_MIN, PRIORITY_BACKOFF_TIMEOUTS_MAX);
     const fields = { name: identity.name, to: best[0], priority: best[1].priority };
-    log("info", "transferring leadership to a member with a higher priority", fields);
+    if (raft.isExcludedFromLeadership(raft.id))
+      log("info", "transferring leadership, which was moved from this member before", fields);
+    else log("info", "transferring leadership to a member with a higher priority", fields);
   }
 }

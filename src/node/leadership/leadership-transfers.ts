@@ -17,6 +17,7 @@ import type { NodeContext } from "../context/node-context.ts";
 import { expireDue, type PendingCalls, type PolledComponent } from "../context/node-component.ts";
 import type { Call } from "../../protocol/call-table.ts";
 import type { MemberProgress } from "../../core/raft/progress.ts";
+import type { LeaderExclusions } from "./leader-exclusions.ts";
 
 /** Maximum number of pending leadership transfer requests from local callers. */
 export const LEADER_TRANSFERS_MAX = 64;
@@ -27,6 +28,8 @@ const LEADER_TRANSFER_WAIT_TIMEOUTS = 2;
 
 interface Transfer {
   readonly to: MemberId | undefined;
+  /** Set if the engine itself has asked, which does not exclude the old leader. */
+  readonly isAutomatic: boolean;
   readonly timeoutMs: number;
   readonly deadline: number;
   /** The leader when this request was first processed. */
@@ -63,17 +66,19 @@ interface Decision {
 
 export class LeadershipTransfers implements PolledComponent, PendingCalls {
   readonly #context: NodeContext;
+  readonly #exclusions: LeaderExclusions;
   readonly #catchUp: CatchUp;
   readonly #transfers = new Map<CallId, Transfer>();
   /** Leader only. Each member's latest request, so that a duplicate gets the same response. */
   readonly #decisions = new Map<MemberId, Decision>();
 
-  constructor(context: NodeContext, catchUp: CatchUp) {
+  constructor(context: NodeContext, exclusions: LeaderExclusions, catchUp: CatchUp) {
+    this.#exclusions = exclusions;
     this.#catchUp = catchUp;
     this.#context = context;
   }
 
-  add({ call, to, timeoutMs }: Call<"moveLeader">, now: number): void {
+  add({ call, to, timeoutMs, isAutomatic }: Call<"moveLeader">, now: number): void {
     if (this.#transfers.size >= LEADER_TRANSFERS_MAX) {
       const { electionTimeoutMs } = this.#context.options;
       const message = `too many pending leadership transfers (limit ${LEADER_TRANSFERS_MAX})`;
@@ -81,6 +86,7 @@ export class LeadershipTransfers implements PolledComponent, PendingCalls {
     }
     this.#transfers.set(call, {
       to,
+      isAutomatic: isAutomatic === true,
       timeoutMs,
       deadline: now + timeoutMs,
       from: undefined,
@@ -130,7 +136,7 @@ export class LeadershipTransfers implements PolledComponent, PendingCalls {
     transfer.requestedTerm = raft.term;
     transfer.retryAt = now + options.heartbeatMs;
     if (leader === raft.id) {
-      const outcome = startTransfer(raft, transfer.to);
+      const outcome = startTransfer(raft, transfer.to, transfer.isAutomatic ? undefined : this.#exclusions);
       if (outcome !== undefined) this.#onOutcome(call, transfer, outcome, now);
     } else {
       transfer.wasRequested = true;
@@ -172,7 +178,9 @@ export class LeadershipTransfers implements PolledComponent, PendingCalls {
     // Ignore requests older than the latest, which may be duplicates of a rejected one.
     if (isSameBoot && request < previous.moveRequest.request) return;
     const outcome =
-      isSameBoot && request === previous.moveRequest.request ? previous.outcome : startTransfer(raft, moveRequest.to);
+      isSameBoot && request === previous.moveRequest.request
+        ? previous.outcome
+        : startTransfer(raft, moveRequest.to, this.#exclusions);
     if (outcome === undefined) return;
     this.#decisions.set(from, { moveRequest, outcome });
     this.#context.send(from, "urgent", moveLeaderResponseFrame.encode({ bootId, term, request, outcome }));
@@ -219,17 +227,20 @@ function isFulfilled({ to, from }: Transfer, leader: MemberId): boolean {
  * Starts a transfer on the leader. Returns undefined if it cannot decide yet or another transfer is
  * in progress.
  */
-function startTransfer(raft: Raft, to: MemberId | undefined): MoveOutcome | undefined {
+function startTransfer(raft: Raft, to: MemberId | undefined, exclusions: LeaderExclusions | undefined): MoveOutcome | undefined {
   if (!raft.ready || to === raft.id) return undefined;
   const { members, incoming } = raft.configuration;
   if (to !== undefined && !incoming.includes(to)) return members.some(({ id }) => id === to) ? "learner" : "unknown";
   const voters = raft.progress().filter(({ id }) => incoming.includes(id) && (to === undefined || id === to));
-  const target = voters.filter(({ active }) => active).toSorted((a, b) => b.matchIndex - a.matchIndex)[0];
+  const rank = ({ id }: MemberProgress): number => Number(raft.isExcludedFromLeadership(id));
+  const target = voters.filter(({ active }) => active).toSorted((a, b) => rank(a) - rank(b) || b.matchIndex - a.matchIndex)[0];
   if (target === undefined) return voters.length === 0 ? "noCandidate" : "unreachable";
   if (isLagging(target, raft)) return "lagging";
   // Right after an election, the leader does not yet know which entries this member has.
   if (target.matchIndex === 0) return undefined;
-  return raft.transferLeadership(target.id) === undefined ? "started" : undefined;
+  if (raft.transferLeadership(target.id) !== undefined) return undefined;
+  exclusions?.onMove(raft, target.id);
+  return "started";
 }
 
 function isLagging(target: MemberProgress, raft: Raft): boolean {

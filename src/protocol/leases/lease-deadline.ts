@@ -77,6 +77,10 @@ export class LeaseDeadline {
     }
   }
 
+  get isLost(): boolean {
+    return Atomics.load(this.#words, DEADLINE) === LOST;
+  }
+
   markLost(): void {
     Atomics.store(this.#words, DEADLINE, LOST);
   }

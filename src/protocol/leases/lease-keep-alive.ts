@@ -18,6 +18,7 @@ import { AppHeartbeat } from "./application-heartbeat.ts";
 import type { CallId, FromNode, ToNode } from "../messages.ts";
 import { DeadlineHeap, type DeadlineItem } from "../../core/deadline-heap.ts";
 import { LeaseDeadline, readClocks, type ClockReading } from "./lease-deadline.ts";
+import { LeadershipKeepAlive, type ConfirmLeadership } from "./leadership-keep-alive.ts";
 import type { InternalWrite } from "../internal-write.ts";
 import type { Caller } from "../../core/kv/auth/caller.ts";
 import { KEEP_ALIVE_CHECK_MS_MIN } from "../limits.ts";
@@ -36,6 +37,7 @@ const LEASE_PIGGYBACK_TTL_FRACTION = 1 / 6;
 const LEASE_RETRY_TTL_FRACTION = 1 / 12;
 
 export type KeepAliveCall = ToNode & { readonly kind: "keepAlive" };
+export type LeaseKeepAliveCall = Extract<KeepAliveCall, { readonly lease: string }>;
 
 /** A lease's entry in one of the manager's heaps. */
 interface HeapEntry extends DeadlineItem {
@@ -60,7 +62,7 @@ class KeepAlive {
    */
   readonly piggyback: HeapEntry = { keepAlive: this, deadline: 0, heapIndex: -1 };
 
-  constructor({ call, lease, ttlMs, maxAppLagMs, slot, pulse, caller }: KeepAliveCall) {
+  constructor({ call, lease, ttlMs, maxAppLagMs, slot, pulse, caller }: LeaseKeepAliveCall) {
     this.caller = caller;
     this.call = call;
     this.lease = lease;
@@ -75,12 +77,14 @@ export interface KeepAliveManagerOptions {
   readonly clock: Clock;
   write(write: InternalWrite): void;
   post(message: FromNode): void;
+  readonly confirmLeadership?: ConfirmLeadership | undefined;
 }
 
 /** One per node, for all of its callers' kept-alive leases. */
 export class KeepAliveManager {
   readonly #options: KeepAliveManagerOptions;
   readonly #keepAlives = new Map<number, KeepAlive>();
+  readonly #leadership: LeadershipKeepAlive;
   readonly #checks = new DeadlineHeap<HeapEntry>();
   readonly #piggybacks = new DeadlineHeap<HeapEntry>();
   /** The shortest TTL seen since the manager was last empty. */
@@ -92,19 +96,21 @@ export class KeepAliveManager {
 
   constructor(options: KeepAliveManagerOptions) {
     this.#options = options;
+    this.#leadership = new LeadershipKeepAlive(options.clock, options.confirmLeadership);
   }
 
   get count(): number {
-    return this.#keepAlives.size;
+    return this.#keepAlives.size + this.#leadership.count;
   }
 
   /** The next time that pump() has work. */
   get nextAt(): number {
-    return this.#nextPumpAt;
+    return Math.min(this.#nextPumpAt, this.#leadership.nextAt);
   }
 
   add(call: KeepAliveCall): void {
     if (this.#isStopped) return;
+    if ("term" in call) return this.#leadership.add(call);
     const keepAlive = new KeepAlive(call);
     if (this.#keepAlives.size === 0) this.#hasWallClockMoved();
     this.#keepAlives.set(keepAlive.call, keepAlive);
@@ -114,6 +120,7 @@ export class KeepAliveManager {
 
   /** Stops renewing the lease. An in-flight renewal may still take effect. */
   release(call: CallId): void {
+    this.#leadership.release(call);
     const keepAlive = this.#keepAlives.get(call);
     if (keepAlive !== undefined) this.#remove(keepAlive);
   }
@@ -128,18 +135,21 @@ export class KeepAliveManager {
 
   /** Reports all leases to their holders as lost, because the node no longer knows their state. */
   markAllLost(): void {
+    this.#leadership.markAllLost();
     for (const keepAlive of [...this.#keepAlives.values()]) this.#markLost(keepAlive);
   }
 
   /** Stops all renewals when the node stops. The holders' deadlines then run out. */
   stop(): void {
     this.#isStopped = true;
+    this.#leadership.markAllLost();
     for (const keepAlive of this.#keepAlives.values()) this.#remove(keepAlive);
     this.#nextPumpAt = Number.POSITIVE_INFINITY;
   }
 
   /** Renews the leases that are due. Returns whether there is anything to send. */
   pump(iterationNow: number): boolean {
+    this.#leadership.pump(iterationNow);
     const hasClockJumped = this.#keepAlives.size > 0 && this.#hasWallClockMoved();
     if (iterationNow < this.#nextPumpAt && !hasClockJumped) return false;
     const clocks = readClocks(this.#options.clock);

@@ -207,6 +207,17 @@ export class Router implements ConnectionConsumer {
     });
   }
 
+  /** Asks whether the connected member leads in this term, with a linearizable read. See ConfirmLeadership. */
+  confirmLeadership(term: number, timeoutMs: number, done: (confirmedAt: number | undefined) => void): void {
+    const sentAt = this.#options.clock.now();
+    this.#add({ kind: "members", call: this.#nextInternalCallId++, timeoutMs }, (response) => {
+      const status = this.#connectionManager.connection?.status;
+      if (status === undefined) return;
+      if (status.term !== term || status.role !== "leader") done(undefined);
+      else if (response.kind === "members" && response.members.leader === status.memberId) done(sentAt);
+    });
+  }
+
   /** Waits for pending calls and closes the session, on a best-effort basis within `timeoutMs`. */
   drain(timeoutMs: number, done: () => void): void {
     const finish = (): void => {

@@ -56,14 +56,14 @@ test("during a deployment that replaces a singleton, the leader waits for it as 
 
 const MUTANTS: Readonly<Record<string, Edit & { readonly scenario: number; readonly failure: RegExp }>> = {
   "a new leader waits for its predecessor's lease": {
-    file: "features/tasks/client/leader-task.ts",
+    file: "features/tasks/client/predecessors.ts",
     find: "claim.term >= own.term",
     replace: "true",
     scenario: 0,
     failure: /a successor has started/,
   },
   "a new leader does not wait for a live predecessor": {
-    file: "features/tasks/client/leader-task.ts",
+    file: "features/tasks/client/predecessors.ts",
     find: "if (mayBeStopping(claim))",
     replace: "if (false)",
     scenario: 1,
@@ -71,10 +71,31 @@ const MUTANTS: Readonly<Record<string, Edit & { readonly scenario: number; reado
   },
   "a deposed leader keeps working": {
     file: "features/tasks/client/leader-task.ts",
-    find: "tenure.cancel(lostError)",
+    find: "tenure.cancel(() => lostError(name))",
     replace: "undefined",
     scenario: 3,
     failure: /the runs do not overlap/,
+  },
+  "a run relies on its lease alone": {
+    file: "features/tasks/client/leader-task.ts",
+    find: "Math.min(context.remainingMs(), leadership.remainingMs())",
+    replace: "context.remainingMs()",
+    scenario: 4,
+    failure: /the old run knows at once/,
+  },
+  "a new leader goes by the reported liveness": {
+    file: "features/tasks/client/predecessors.ts",
+    find: "!silentPeers.includes(memberId)",
+    replace: "status.node.members.alive.includes(memberId)",
+    scenario: 5,
+    failure: /the runs do not overlap/,
+  },
+  "a takeover has no backoff": {
+    file: "features/tasks/client/leader-takeover.ts",
+    find: "this.#scope.host.clock.now() >= this.#retryAt",
+    replace: "true",
+    scenario: 7,
+    failure: /the leadership does not flap/,
   },
 };
 

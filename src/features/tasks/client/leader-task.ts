@@ -1,21 +1,22 @@
 /**
  * whileLeader(): a singleton for which only the Raft leader queues. The lock supplies the fencing token, and keeps the processes
- * of one member from running it together. Each candidate's value names its member and term, so that a new leader can delete the
- * keys of earlier terms instead of waiting for their leases.
+ * of one member from running it together.
  */
+import type { LeadershipHandle } from "../../../client/cluster/own-leadership.ts";
 import type { StatusTracker } from "../../../client/cluster/status-tracker.ts";
-import type { KeyValue } from "../../../client/kv.ts";
+import { closedError } from "../../../client/scope/feature-errors.ts";
 import type { Scope } from "../../../client/scope/scope.ts";
 import { checkCallback, checkOptions } from "../../../client/validation.ts";
 import { EngineError } from "../../../errors.ts";
 import { Cancellation, onAbort } from "../../../host/async/cancellation.ts";
-import { decodeText } from "../../../host/text.ts";
 import type { Clock, Timer } from "../../../host/time/clock.ts";
+import { readClocks } from "../../../protocol/leases/lease-deadline.ts";
 import { BACKGROUND_OPTIONS } from "../../../client/supervision/supervisor.ts";
 import type { LockContext } from "../../locks/api.ts";
-import { isCandidate } from "../../locks/client/lock-keys.ts";
 import type { Singleton, WhileLeaderOptions } from "../api.ts";
-import { PREDECESSOR_GRACE_MS, PREDECESSOR_POLL_MS } from "../limits.ts";
+import { LEADER_APP_LAG_MS_DEFAULT, PREDECESSOR_GRACE_MS, TAKEOVER } from "../limits.ts";
+import { LeaderTakeover } from "./leader-takeover.ts";
+import { formatClaim, removePredecessors } from "./predecessors.ts";
 import { startSingleton } from "./singleton.ts";
 
 const KNOWN_OPTIONS: ReadonlySet<string> = new Set([
@@ -26,13 +27,6 @@ const KNOWN_OPTIONS: ReadonlySet<string> = new Set([
   "restartDelayMs",
 ]);
 
-/** What a candidate's value says. */
-interface Claim {
-  readonly owner: string;
-  readonly memberId: string;
-  readonly term: number;
-}
-
 export function startLeaderTask(
   scope: Scope,
   status: StatusTracker,
@@ -42,19 +36,61 @@ export function startLeaderTask(
 ): Singleton {
   checkOptions(options, KNOWN_OPTIONS, "options");
   checkCallback(work, "fn");
-  // A function that has returned may have left timers or listeners, which rely on the signal.
+  const { clock } = scope.host;
+  const takeover = new LeaderTakeover(scope, status, name);
+  let current: { readonly term: number; readonly tenure: Cancellation };
   const runForTenure = async (context: LockContext): Promise<void> => {
-    await abandonIfStuck(scope.host.clock, name, context.signal, work(context));
-    await new Promise<void>((resolve) => onAbort(context.signal, resolve));
+    const { term, tenure } = current;
+    // A closing function outlasts its tenure, and may still ask about the leadership.
+    const leadership = status.ownLeadership.follow(term);
+    const stable = clock.setTimer(TAKEOVER.stableMs, () => takeover.onStable());
+    let hasFailed = true;
+    try {
+      await abandonIfStuck(clock, name, context.signal, work(withLeadership(context, name, leadership, tenure)));
+      // A function that has returned may have left timers or listeners, which rely on the signal.
+      await new Promise<void>((resolve) => onAbort(context.signal, resolve));
+      hasFailed = false;
+    } finally {
+      const { reason } = context.signal;
+      takeover.onRunEnd(EngineError.is(reason, "LOST") ? reason.details.resource !== "leadership" : hasFailed);
+      stable.cancel();
+      leadership.release();
+    }
   };
-  return startSingleton(scope, name, { ...options, rebalance: false }, runForTenure, {
+  const { maxAppLagMs = LEADER_APP_LAG_MS_DEFAULT } = options;
+  return startSingleton(scope, name, { ...options, maxAppLagMs, rebalance: false }, runForTenure, {
+    takeExplanation: () => takeover.takeExplanation(),
     waitUntilEligible: async (tenure, owner) => {
-      const term = await waitForLeadership(status, name, tenure);
+      const term = await waitForLeadership(status, name, tenure, takeover);
+      current = { term, tenure };
+      const leadership = status.ownLeadership.follow(term);
+      tenure.onCancel(leadership.release);
       const claim = { owner: owner as string, memberId: status.node.memberId, term };
+      const startedAt = readClocks(clock);
       await removePredecessors(scope, status, name, claim, tenure);
+      leadership.confirm(startedAt);
       return formatClaim(claim);
     },
   });
+}
+
+/** A successor does not wait for the lock's lease, so the function can rely on the lock only while its member leads. */
+function withLeadership(context: LockContext, name: string, leadership: LeadershipHandle, tenure: Cancellation): LockContext {
+  return {
+    ...context,
+    remainingMs: () => Math.min(context.remainingMs(), leadership.remainingMs()),
+    throwIfLost: () => {
+      context.throwIfLost();
+      if (leadership.remainingMs() > 0) return;
+      const error = lostError(name);
+      tenure.cancel(() => error);
+      throw EngineError.is(tenure.reason, "LOST") ? tenure.reason : error;
+    },
+  };
+}
+
+function lostError(name: string): EngineError {
+  return new EngineError("LOST", `${name} must stop, because this member no longer leads`, { resource: "leadership", name });
 }
 
 /**
@@ -81,7 +117,12 @@ async function abandonIfStuck(clock: Clock, name: string, signal: AbortSignal, r
 }
 
 /** Resolves with the term once this member leads, and cancels `tenure` when that ends. */
-async function waitForLeadership(status: StatusTracker, name: string, tenure: Cancellation): Promise<number> {
+async function waitForLeadership(
+  status: StatusTracker,
+  name: string,
+  tenure: Cancellation,
+  takeover: LeaderTakeover,
+): Promise<number> {
   const ownTerm = (): number | undefined => {
     const leader = status.leader.value;
     return leader?.id === status.node.memberId ? leader.term : undefined;
@@ -91,52 +132,14 @@ async function waitForLeadership(status: StatusTracker, name: string, tenure: Ca
     // The stream also ends with its engine, which then closes this task.
     await tenure.wait();
   };
-  await waitUntil(() => ownTerm() !== undefined);
-  tenure.throwIfCancelled();
-  const term = ownTerm();
-  const lostError = (): EngineError =>
-    new EngineError("LOST", `${name} must stop, because this member no longer leads`, { resource: "leadership", name });
-  if (term === undefined) throw lostError();
-  void waitUntil(() => ownTerm() !== term).then(() => tenure.cancel(lostError));
-  return term;
-}
-
-/** Deletes the candidates of earlier terms. One whose function may still be stopping first gets time to release the lock. */
-async function removePredecessors(
-  { client, host }: Scope,
-  status: StatusTracker,
-  name: string,
-  own: Claim,
-  tenure: Cancellation,
-): Promise<void> {
-  const options = { signal: tenure.signal };
-  const graceEndsAt = host.clock.now() + PREDECESSOR_GRACE_MS;
-  const mayBeStopping = ({ owner, memberId }: Claim): boolean => {
-    // This process's tenures do not overlap, so its own key is left from one that could not release the lock.
-    if (host.clock.now() >= graceEndsAt || (owner === own.owner && memberId === own.memberId)) return false;
-    const { members, downPeers = [] } = status.node;
-    return members.alive?.includes(memberId) === true && !downPeers.includes(memberId);
-  };
-  for (let isWaiting = true; isWaiting;) {
-    isWaiting = false;
-    for await (const kv of client.scan({ prefix: `${name}/` }, options)) {
-      const claim = isCandidate(name, kv) ? parseClaim(kv) : undefined;
-      if (claim === undefined || claim.term >= own.term) continue;
-      if (mayBeStopping(claim)) isWaiting = true;
-      else await client.delete(kv.keyBytes, options);
-    }
-    if (isWaiting) await tenure.sleep(host.clock, PREDECESSOR_POLL_MS);
+  while (ownTerm() === undefined) {
+    const leader = status.leader.value;
+    const standby = new Cancellation();
+    if (leader !== undefined) void takeover.supervise(leader, standby);
+    await waitUntil(() => status.leader.value !== leader).finally(() => standby.cancel(() => closedError("standby")));
     tenure.throwIfCancelled();
   }
-}
-
-/** A stored format (docs/formats.md), which members of 1.0.0-rc.5 read and write too. It is also the lock's `owner`. */
-function formatClaim({ owner, memberId, term }: Claim): string {
-  return `${owner} (member ${memberId}, term ${term})`;
-}
-
-/** Returns undefined for the candidate of a plain lock or singleton, which is waited for like any other. */
-function parseClaim({ value }: KeyValue): Claim | undefined {
-  const match = /^(.*) \(member ([0-9a-f]{16}), term (\d+)\)$/s.exec(decodeText(value) ?? "");
-  return match === null ? undefined : { owner: match[1]!, memberId: match[2]!, term: Number(match[3]) };
+  const term = ownTerm()!;
+  void waitUntil(() => ownTerm() !== term).then(() => tenure.cancel(() => lostError(name)));
+  return term;
 }

@@ -10,12 +10,17 @@ import { RESTART_DELAY_MS } from "../../../client/limits.ts";
 
 const KNOWN_OPTIONS: ReadonlySet<string> = new Set([...TASK_OPTIONS, "ifReturned", "restartDelayMs"]);
 
+interface Eligibility extends Pick<TaskStrategy, "waitUntilEligible"> {
+  /** Returns why the task has been taken from another replica, if it has. */
+  takeExplanation?(): string | undefined;
+}
+
 export function startSingleton(
   scope: Scope,
   name: string,
   options: SingletonOptions,
   work: (context: LockContext) => unknown,
-  eligibility: Pick<TaskStrategy, "waitUntilEligible"> = {},
+  { takeExplanation, ...eligibility }: Eligibility = {},
 ): Singleton {
   checkOptions(options, KNOWN_OPTIONS, "options");
   const { ifReturned = "restart", restartDelayMs = RESTART_DELAY_MS } = options;
@@ -29,9 +34,11 @@ export function startSingleton(
     rebalancesByDefault: ifReturned === "restart",
     isMovable: () => true,
     runWhileHeld: async (tenure) => {
+      const explanation = takeExplanation?.();
+      if (explanation !== undefined) await logFailure(scope, tenure, { outcome: "lost", error: explanation, durationMs: 0 });
       if (tenure.hasEnded()) return;
       const hasReturned = await tenure.run(run, (result) => {
-        if (result.outcome === "failed") logFailure(scope, tenure, result);
+        if (result.outcome === "failed") void logFailure(scope, tenure, result);
       });
       // A function that returns because the task is moving has not finished its work.
       if (hasReturned && ifReturned === "stop" && !tenure.cancellation.isCancelled()) return void task.close();
@@ -43,16 +50,15 @@ export function startSingleton(
   return task;
 }
 
-/** Only failures are logged, so a healthy singleton has no log. */
-function logFailure({ client, host }: Scope, { holder }: TaskTenure, result: RunResult): void {
+/** Only failures are logged, so a healthy singleton has no log. Never rejects. */
+async function logFailure({ client, host }: Scope, { holder }: TaskTenure, result: RunResult): Promise<void> {
   if (host.isEtcd === true) return;
   const log = new RunLog(holder, host.clock);
-  client.get(log.key).then(
-    (stored) => {
-      log.load(stored?.value);
-      log.add(result);
-      log.flush();
-    },
-    () => {}, // The failure itself has been reported.
-  );
+  try {
+    log.load((await client.get(log.key))?.value);
+  } catch {
+    return; // The failure itself has been reported.
+  }
+  log.add(result);
+  log.flush();
 }

@@ -3,6 +3,7 @@ import assert from "node:assert/strict";
 import type { TestContext } from "node:test";
 import { Replicas } from "../../../client/test/replicas.ts";
 import { whenAborted } from "../../../client/test/wait-helpers.ts";
+import { diagnose } from "../../../doctor/diagnose.ts";
 import type { Engine } from "../../../engine/engine.ts";
 import type { LockContext } from "../../locks/api.ts";
 
@@ -33,6 +34,19 @@ async function start(context: TestContext, stopMs = 0): Promise<{ sim: Replicas;
     "only the leader runs the function",
   );
   return { sim, runs, declare };
+}
+
+/** Declares work that fails after `attemptMs` on the broken members. `starts` has the member of each run. */
+async function startFailing(context: TestContext, attemptMs: number, isBroken: (member: string) => boolean) {
+  const sim = await Replicas.open(context);
+  const starts: string[] = [];
+  for (const engine of sim.engines)
+    engine.whileLeader("tasks/lead", { onError: () => {} }, async () => {
+      starts.push(engine.name);
+      await sim.sleep(attemptMs);
+      if (isBroken(engine.name)) throw new Error("no database");
+    });
+  return { sim, starts };
 }
 
 async function assertFenced(sim: Replicas, [old, next]: readonly Run[]): Promise<void> {
@@ -78,6 +92,10 @@ const SCENARIOS = {
 
   "a leader that is cut off stops before its successor starts": async (context) => {
     const { sim, runs } = await start(context);
+    for (let checks = 0; checks < 100; checks++) {
+      await sim.advance(10);
+      assert.ok(runs[0]!.context.remainingMs() > 500, "a healthy leader can rely on its leadership");
+    }
     sim.isolate("n3");
     await sim.advance(3_500);
     assert.equal(runs.length, 2, "a successor has started");
@@ -91,8 +109,70 @@ const SCENARIOS = {
     await sim.advance(3_500);
     assert.equal(runs.length, 2, "a successor has started");
     sim.resume(sim.node("n3"));
+    assert.equal(runs[0]!.context.remainingMs(), 0, "the old run knows at once");
+    assert.throws(() => runs[0]!.context.throwIfLost(), { code: "LOST" });
     await assertFenced(sim, runs);
     assert.ok(runs[0]!.context.signal.aborted);
+  },
+
+  "a leader that has often been unreachable still hands over without an overlap": async (context) => {
+    const { sim, runs } = await start(context, 3_000);
+    const [flapping, next] = sim.engines;
+    const isAlive = async (): Promise<boolean> =>
+      (await sim.wait(next.listMembers())).members.some((member) => member.id === flapping.memberId && member.isAlive);
+    for (let flaps = 0; flaps < 4; flaps++) {
+      while (!(await isAlive())) await sim.advance(100);
+      sim.pause(sim.node("n1"));
+      await sim.advance(4_000);
+      sim.resume(sim.node("n1"));
+    }
+    for (const { memberId } of [flapping, next]) {
+      await sim.advance(1_000);
+      assert.ok(!(await isAlive()));
+      await sim.wait(next.cluster.moveLeader(memberId));
+      await sim.advance(3_500);
+    }
+    assert.deepEqual(
+      runs.map(({ member }) => member),
+      ["n3", "n1", "n2"],
+    );
+    assert.ok(runs[2]!.startedAt >= runs[1]!.endedAt!, "the runs do not overlap");
+  },
+
+  /** @guarantee tasks */
+  "work that keeps failing on the leader moves within 30 seconds, and stays away": async (context) => {
+    for (const attemptMs of [0, 10_000]) {
+      const { sim, starts } = await startFailing(context, attemptMs, (member) => member === "n3");
+      await sim.advance(30_000);
+      assert.notEqual(starts.at(-1), "n3", "the work has moved");
+      const findings = diagnose(await sim.wait(sim.engines[2].maintenance.getDiagnostics()));
+      assert.match(
+        findings.find(({ check }) => check === "task")!.message,
+        /"tasks\/lead" has moved.* failing on n3 .*no database/,
+      );
+      const count = starts.length;
+      await sim.advance(120_000);
+      assert.equal(starts.length, count, "the preferred member does not take it back");
+    }
+  },
+
+  "work that fails everywhere tries each member once, and then stays": async (context) => {
+    const { sim, starts } = await startFailing(context, 0, () => true);
+    await sim.advance(300_000);
+    const members = starts.filter((member, at) => member !== starts[at - 1]);
+    assert.deepEqual(members.toSorted(), ["n1", "n2", "n3"], "the leadership does not flap");
+  },
+
+  "work moves from a leader that does not run it, but not to a member in maintenance": async (context) => {
+    const sim = await Replicas.open(context);
+    const [first, second, third] = sim.engines;
+    const work = third.whileLeader("tasks/lead", () => {});
+    await sim.wait(third.cluster.moveLeader(first.memberId));
+    await sim.advance(30_000);
+    assert.ok(first.isLeader() && work.state === "waiting");
+    const moved = second.whileLeader("tasks/lead", () => {});
+    await sim.advance(10_000);
+    assert.ok(second.isLeader() && moved.state === "running", "the work has moved");
   },
 } satisfies Record<string, (context: TestContext) => Promise<void>>;
 

@@ -41,6 +41,8 @@ export class ReportedLiveness implements PolledComponent {
   alivePeers: readonly MemberId[] = [];
   /** Likewise the peers that have stopped accepting connections, without hysteresis. */
   downPeers: readonly MemberId[] = [];
+  /** Likewise those that are silent, if this member leads. */
+  silentPeers: readonly MemberId[] = [];
   /** Whether all peers have responded since this node started, or have had an election timeout to do so. */
   hasTriedPeers = false;
   readonly #context: NodeContext;
@@ -65,6 +67,8 @@ export class ReportedLiveness implements PolledComponent {
   poll(raft: Raft, now: number): void {
     const peers = raft.configuration.members.map(({ id }) => id).filter((id) => id !== raft.id);
     if (raft.role === "leader") this.#broadcast(raft, peers, now);
+    const silentPeers = raft.role === "leader" ? this.#silent.peers : [];
+    if (!areEqual(silentPeers, this.silentPeers)) this.silentPeers = silentPeers;
     this.#probe(raft, peers, now);
     for (const peer of this.#reports.keys()) if (!peers.includes(peer)) this.#reports.delete(peer);
     for (const peer of peers) if (!this.#reports.has(peer)) this.#reports.set(peer, new PeerReport(hasJustJoined(raft, peer)));

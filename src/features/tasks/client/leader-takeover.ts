@@ -1,0 +1,156 @@
+/**
+ * Moves the leadership to this member if the leader does not do the work of whileLeader(). Followers decide that, because a hung
+ * application cannot, and because only a follower that runs this code can take the work over.
+ */
+import type { LeaderInfo } from "../../../client/cluster.ts";
+import type { StatusTracker } from "../../../client/cluster/status-tracker.ts";
+import type { KeyValue, Revision } from "../../../client/kv.ts";
+import { OUTAGE_RETRY_DELAY_MS } from "../../../client/limits.ts";
+import { closedError } from "../../../client/scope/feature-errors.ts";
+import type { Scope } from "../../../client/scope/scope.ts";
+import { warnApplication } from "../../../client/settings.ts";
+import { describeStoredError } from "../../../client/stored-error.ts";
+import type { WatchBatch } from "../../../client/watch.ts";
+import { Cancellation } from "../../../host/async/cancellation.ts";
+import { nextBackoff } from "../../../host/time/backoff.ts";
+import { isCandidate, readHolder } from "../../locks/client/lock-keys.ts";
+import { TAKEOVER } from "../limits.ts";
+import { formatClaim } from "./predecessors.ts";
+import { parseRunLog, type RunLogState } from "./run-log-state.ts";
+import { runLogKey } from "./task-keys.ts";
+
+export class LeaderTakeover {
+  readonly #scope: Scope;
+  readonly #status: StatusTracker;
+  readonly #name: string;
+  #backoffMs = 0;
+  #retryAt = 0;
+  /** Whether this member could not do the work when it last led, which is then why it has lost the leadership. */
+  #hasFailed = false;
+  #lastTakeover: string | undefined;
+
+  constructor(scope: Scope, status: StatusTracker, name: string) {
+    this.#scope = scope;
+    this.#status = status;
+    this.#name = name;
+  }
+
+  /** Records how a run on this member has ended. */
+  onRunEnd(hasFailed: boolean): void {
+    this.#hasFailed = hasFailed;
+    if (hasFailed) this.#retryAt = this.#scope.host.clock.now() + Math.max(this.#backoffMs, TAKEOVER.backoffMsMin);
+  }
+
+  /** Records that the work has run for a while on some member, so that its next failure is a new one. */
+  onStable(): void {
+    this.#backoffMs = this.#retryAt = 0;
+  }
+
+  /** Returns why this member has taken the leadership, once. */
+  takeExplanation(): string | undefined {
+    const explanation = this.#lastTakeover;
+    this.#lastTakeover = undefined;
+    return explanation;
+  }
+
+  /** Follows the work on another member until the cancellation, which must come when that stops leading. Never rejects. */
+  async supervise(leader: LeaderInfo, until: Cancellation): Promise<void> {
+    while (!until.isCancelled()) {
+      try {
+        const problem = await this.#findProblem(leader, until);
+        if (problem === undefined) continue;
+        // The followers take turns, so that the first one's transfer cancels the others.
+        await until.sleep(this.#scope.host.clock, this.#rank(leader) * TAKEOVER.turnMs);
+        if (!until.isCancelled() && this.#mayTakeOver()) await this.#takeOver(leader, problem);
+        else await until.sleep(this.#scope.host.clock, TAKEOVER.absenceMs);
+      } catch {
+        // An outage, or this member cannot lead yet. The leader's own task reports whatever persists.
+        await until.sleep(this.#scope.host.clock, OUTAGE_RETRY_DELAY_MS + TAKEOVER.absenceMs);
+      }
+    }
+  }
+
+  /** Resolves with what is wrong, or with undefined once it is time to look again. */
+  async #findProblem(leader: LeaderInfo, until: Cancellation): Promise<string | undefined> {
+    const { client } = this.#scope;
+    const options = { signal: until.signal };
+    const { holder, revision } = await readHolder(client, this.#name, options);
+    if (holder !== undefined) {
+      if (!(await this.#waitForChange(holder, revision, until))) this.onStable();
+      return undefined;
+    }
+    const failures = recentFailures(parseRunLog((await client.get(runLogKey(this.#name), options))?.value), leader);
+    const [last, first] = [failures.at(0), failures.at(-1)];
+    const failingMs = last === first ? 0 : last!.startedAt + (last!.durationMs ?? 0) - first!.startedAt;
+    if (failingMs < TAKEOVER.failingMs && (await this.#waitForChange(undefined, revision, until))) return undefined;
+    if (last?.error !== undefined) return `keeps failing on ${leader.name} (${describeStoredError(last.error)})`;
+    return `does not run on ${leader.name}, whose application hangs or has not called whileLeader()`;
+  }
+
+  /** Resolves with true once the holder has gone or, without one, once there is one. Resolves with false after a while. */
+  async #waitForChange(holder: KeyValue | undefined, revision: Revision, until: Cancellation): Promise<boolean> {
+    const { client, host } = this.#scope;
+    const wait = new Cancellation();
+    wait.onCancel(wait.cancelWith(until));
+    wait.onCancel(wait.cancelAfter(host.clock, holder ? TAKEOVER.stableMs : TAKEOVER.absenceMs, () => closedError("wait")));
+    const isChange = (batch: WatchBatch): boolean =>
+      batch.kind !== "events" ||
+      batch.events.some((event) =>
+        holder ? event.kind === "delete" : event.kind === "put" && isCandidate(this.#name, event.kv),
+      );
+    const target = holder?.keyBytes ?? { prefix: `${this.#name}/` };
+    try {
+      await wait.consumeWatch(
+        client.watch(target, { fromRevision: revision + 1, ifCompacted: "reset", progressMs: 0 }),
+        isChange,
+      );
+      until.throwIfCancelled();
+      return !wait.isCancelled();
+    } finally {
+      wait.cancel(() => closedError("wait"));
+    }
+  }
+
+  #rank(leader: LeaderInfo): number {
+    const { members, memberId } = this.#status.node;
+    return members.members.filter(({ id, role }) => role === "voter" && id !== leader.id && id < memberId).length;
+  }
+
+  #mayTakeOver(): boolean {
+    const { role, isExcluded } = this.#status.node;
+    const isInMaintenance = isExcluded === true && !this.#hasFailed;
+    return role === "follower" && !isInMaintenance && this.#scope.host.clock.now() >= this.#retryAt;
+  }
+
+  async #takeOver(leader: LeaderInfo, problem: string): Promise<void> {
+    const { client, host } = this.#scope;
+    const { memberId, name } = this.#status.node;
+    // The function may start before the call has resolved.
+    this.#lastTakeover = `${name} has taken the leadership, because the work ${problem}`;
+    try {
+      await client.cluster.moveLeader(memberId);
+    } catch (error) {
+      this.#lastTakeover = undefined;
+      throw error;
+    }
+    this.#backoffMs = nextBackoff(this.#backoffMs, TAKEOVER.backoffMsMin, TAKEOVER.backoffMsMax);
+    this.#retryAt = host.clock.now() + this.#backoffMs;
+    /**
+     * @message has taken the leadership, because
+     * The function of `whileLeader` did not run on the previous leader, and now runs here. Look at that member's log, and restart
+     * its application if it hangs.
+     */
+    const message = `this member has taken the leadership, because task ${this.#name} ${problem}`;
+    warnApplication(host.log, message, { kind: "singleton", name: this.#name, from: leader.name });
+  }
+}
+
+/** Returns the leader's latest runs that have failed soon after their start, newest first. */
+function recentFailures(log: RunLogState | undefined, { id, term }: LeaderInfo): RunLogState["runs"] {
+  const runs = log?.runs ?? [];
+  const end = runs.findIndex(
+    ({ outcome, owner, durationMs = 0 }) =>
+      outcome !== "failed" || durationMs >= TAKEOVER.stableMs || !owner.endsWith(formatClaim({ owner: "", memberId: id, term })),
+  );
+  return end < 0 ? runs : runs.slice(0, end);
+}
