@@ -67,7 +67,8 @@ void test(
   async (context) => {
     const { start, startAll, stop, run, getMemberId, peerUrl, certificate } = await createCluster(context);
     const files = certificate({ hosts: ["127.0.0.1"] });
-    await startAll();
+    // Plaintext, as between machines. On loopback, members would otherwise use the user key.
+    await startAll(["--peer-insecure"]);
     for (const scheme of ["http", "https"]) {
       for (const i of ALL) {
         await run(i, "member", "update", await getMemberId(i), "--peer-urls", peerUrl(i, scheme));

@@ -98,7 +98,10 @@ test("a finished upgrade rejects the previous release", OPTIONS, async (context)
   const writing = await WritingCluster.start(context, [PREVIOUS, PREVIOUS, PREVIOUS]);
   const [n1, n2, n3] = writing.nodes;
   const directory = path.join(writing.cluster.directory, "n3");
+  // With the user key, the previous release could not even connect, and would not learn why.
+  const variables = { D_ENGINE_PEER_INSECURE: "true" };
   await writing.roll(CURRENT, {
+    variables,
     onDown: (node) => {
       if (node === n3) cpSync(directory, `${directory}-before`, { recursive: true, filter: (file) => !file.endsWith(".sock") });
     },
@@ -117,7 +120,7 @@ test("a finished upgrade rejects the previous release", OPTIONS, async (context)
 
   await n3.close();
   await assert.rejects(n3.start(variablesOf(PREVIOUS)), new RegExp(`requires feature level ${FEATURE_LEVEL}[^]*INCOMPATIBLE`));
-  await n3.start(variablesOf(CURRENT));
+  await n3.start({ ...variablesOf(CURRENT), ...variables });
   assert.deepEqual(await n3.request({ kind: "values" }), await n1.request({ kind: "values" }));
   await n3.close();
   // Its directory from before the upgrade does not know about the new level, but the other members do.

@@ -74,7 +74,11 @@ export class WritingCluster {
   /** Restarts each node in turn with the given release while the others write. */
   async roll(
     release: Release,
-    { onDown, onUp }: { onDown?(node: Node): void; onUp?(node: Node): Promise<void> } = {},
+    {
+      onDown,
+      onUp,
+      variables,
+    }: { readonly variables?: Record<string, string>; onDown?(node: Node): void; onUp?(node: Node): Promise<void> } = {},
   ): Promise<void> {
     for (const node of this.cluster.nodes) {
       await sleep(300);
@@ -82,7 +86,7 @@ export class WritingCluster {
       await node.close();
       onDown?.(node);
       await sleep(300);
-      await node.start(variablesOf(release));
+      await node.start({ ...variablesOf(release), ...variables });
       await node.request({ kind: "leader" });
       await this.write(node);
       await onUp?.(node);
