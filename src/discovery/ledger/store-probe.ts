@@ -85,7 +85,7 @@ export class StoreProbe {
     // An outage must not turn the race into two consecutive writes.
     if (outcomes.every((outcome) => outcome === undefined)) outcomes = await this.#race(name);
     // S3 may reject the loser of a race with a conflict, and expects a retry.
-    for (const [writer, body] of BODIES.entries()) outcomes[writer] ??= await this.#repeat(name, body);
+    for (const [writer, body] of BODIES.entries()) outcomes[writer] ??= await this.#repeat(name, body, outcomes.includes(true));
     if (outcomes.every(Boolean)) {
       const overwrites = await bucket.create(name, BODIES[0]).catch(() => false); // It only refines the message.
       return overwrites ? "ignores conditional writes" : "accepts both of two overlapping conditional writes";
@@ -98,12 +98,12 @@ export class StoreProbe {
     return isWinner ? undefined : "stores the loser of two conditional writes";
   }
 
-  async #repeat(name: string, body: Uint8Array): Promise<boolean> {
+  async #repeat(name: string, body: Uint8Array, hasWinner: boolean): Promise<boolean> {
     const { bucket, clock } = this.#options;
     try {
       return await bucket.create(name, body);
     } catch (error) {
-      if (!EngineError.is(error, "UNAVAILABLE")) throw error;
+      if (!hasWinner || !EngineError.is(error, "UNAVAILABLE")) throw error;
       await new Promise<void>((resolve) => clock.setTimer(DISCOVERY_PROBE_PAUSE_MS, resolve));
       return await bucket.create(name, body);
     }
