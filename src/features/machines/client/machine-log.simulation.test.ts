@@ -76,3 +76,18 @@ test("commands and queries that are in flight while the format is raised are app
   assert.equal(await cluster.engine("n1").count({ prefix: `${PREFIX}log/` }), 0);
   assert.deepEqual([errors, await (await (await cluster.connect()).machine(ledger)).query(({ payments }) => payments)], [[], 90]);
 });
+
+test("retained entries do not use up the limit of a machine's prefix", async (t) => {
+  const engine = (await openLedgerCluster(t, { nodes: 1, engine: { log: () => {} } })).engine("n1");
+  await engine.auth.setLimits({ prefix: PREFIX }, { maxKeys: 40 });
+  for (let round = 0; round < 8; round++) {
+    await using machine = await engine.machine(ledger);
+    for (let count = 0; count < 10; count++) await machine.execute("pay", 1);
+  }
+  const machine = await engine.machine(ledger);
+  const fill = async (): Promise<never> => {
+    for (;;) await machine.execute("pay", 1);
+  };
+  await assert.rejects(fill(), { code: "NO_SPACE" });
+  assert.ok((await machine.query(({ payments }) => payments)) >= 90);
+});
