@@ -219,6 +219,7 @@ test("empty variables, those of etcd, of the server, of Kubernetes Services and 
     D_ENGINE_PEERS_SERVICE_PORT: "2380",
     D_ENGINE_NAME: "/web/d-engine",
     D_ENGINE_ENV_NODE_VERSION: "26",
+    "D_ENGINE_ENV_app.region": "eu",
   };
   const env = { ...links, D_ENGINE_JOIN: "", ETCD_NAME: "etcd", D_ENGINE_LOG_LEVEL: "loud", D_ENGINE_FORCE_NEW_CLUSTER: "false" };
   assert.deepEqual(await complete({ env }), { dataDir: defaultDataDir() });

@@ -48,16 +48,20 @@ export function toSettingText({ kind }: Setting, value: SettingValue): string {
 
 /** Parses a duration such as "300ms" or "1h 30m" to whole milliseconds. Throws SettingError. */
 export function parseDurationMs(text: string, origin: string, bareUnitMs?: number): number {
-  const isBare = /^\d{1,19}$/.test(text);
+  const isBare = /^(?:\d{1,19}|\d(?:\.\d+)?e\+\d\d)$/.test(text);
   const ms = isBare && bareUnitMs !== undefined ? Number(text) * bareUnitMs : parseDuration(text);
   if (ms !== undefined && ms <= Number.MAX_SAFE_INTEGER) return toWholeMs(ms);
   const advice = isBare ? `; add a unit, as in ${text}s or ${text}d` : "";
   throw new SettingError(`${origin} must be a duration such as 300ms or 1h30m, not ${quoteValue(text)}${advice}`);
 }
 
-/** Accepts separators between groups of three digits, but no decimal point, because "1.000" means 1 or 1,000. */
+/**
+ * Accepts separators between groups of three digits. A decimal point needs an exponent, because "1.000" means 1 or 1,000.
+ * Helm writes large numbers in that form, as in 2.147483648e+09.
+ */
 function parseInteger(text: string): number {
-  return /^[+-]?(?:\d+(?:e\d+)?|[1-9]\d{0,2}(?:[,_]\d{3})+)$/i.test(text) ? Number(text.replaceAll(/[,_]/g, "")) : Number.NaN;
+  const isNumber = /^[+-]?(?:\d+(?:(?:\.\d+)?e\+?\d+)?|[1-9]\d{0,2}(?:[,_]\d{3})+)$/i.test(text);
+  return isNumber ? Number(text.replaceAll(/[,_]/g, "")) : Number.NaN;
 }
 
 /** "MiB" and Kubernetes' "Mi" are powers of 1,024, and "MB" of 1,000. "M" is rejected, because programs disagree about it. */

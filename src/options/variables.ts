@@ -9,7 +9,7 @@ export type EnvironmentVariables = Readonly<Record<string, string | undefined>>;
 export function isServiceLink(name: string, value: string): boolean {
   if (name.endsWith("_PORT") && /^(?:tcp|udp|sctp):\/\//.test(value)) return true;
   if (name.endsWith("_NAME") && /^\/[\w.-]+\/(?:d.engine|etcd)[\w.-]*$/i.test(value)) return true;
-  return /_(?:SERVICE_HOST|SERVICE_PORT(?:_\w+)?|PORT_\d+_(?:TCP|UDP|SCTP)(?:_\w+)?|ENV_\w+)$/.test(name);
+  return /_(?:SERVICE_HOST|SERVICE_PORT(?:_\w+)?|PORT_\d+_(?:TCP|UDP|SCTP)(?:_\w+)?|ENV_.+)$/.test(name);
 }
 
 /** An empty variable counts as unset. */

@@ -22,6 +22,9 @@ test("ordinary spellings are read as they were meant", () => {
     ["limits-max-data-bytes: 1.5 Gi", 3 << 29],
     ["limits-max-data-bytes: 2GB", 2e9],
     ["limits-max-keys: 1,000,000", 1e6],
+    ["quota-backend-bytes: 2.147483648e+09", 2 ** 31],
+    ["limits-max-keys: 1e+06", 1e6],
+    ["grpc-keepalive-interval: 7.2e+12", 7_200_000],
     ["backup-retention: 1h 30m", 5_400_000],
     ["backup-retention: 2 weeks", 14 * 86_400_000],
     ["backup-retention: 0", 0],
@@ -32,6 +35,8 @@ test("ordinary spellings are read as they were meant", () => {
     ["peer-zone: 1.10", "1.10"],
     ["bootstrap-token: 1e3", "1e3"],
     ["data-dir: null", undefined],
+    ["join: []", undefined],
+    ["bootstrap: {}", undefined],
     ["join: a:1, b:1,", ["a:1", "b:1"]],
   ] as const)
     assert.deepEqual(Object.values(read(`\uFEFF${line}\r\n`))[0], expected, line);
@@ -58,6 +63,7 @@ test("what could be misread is rejected", () => {
   }
   assert.throws(() => read("limits-max-data-bytes: 512M"), /such as 512MiB/);
   assert.throws(() => read("limits-max-keys: 1.000"), /must be an integer/);
+  assert.throws(() => read("limits-max-keys: 1.25e+01"), /must be an integer/);
   assert.throws(() => read("peer-zone = 1.10", "toml"), /put it in quotes/);
   assert.throws(() => read("data-dir: ~/data"), /nothing has expanded/);
   assert.throws(() => read("name: a\rrole:\u00A0voter\rjoin: a:1"), /line 2, .*no-break space/);

@@ -12,6 +12,7 @@ import loadPackage from "../load-package.cts";
 
 /** Go reads a number as nanoseconds where it expects a duration. */
 const NANOSECOND_MS = 1e-6;
+const MEMBER_LISTS: readonly string[] = ["bootstrap", "join"];
 
 /** The parsers are loaded lazily, because most servers have no configuration file and `yaml` alone has more than 70 modules. */
 const load = loadPackage as (name: string) => unknown;
@@ -33,6 +34,8 @@ export function readConfigFile(file: string): ReadonlyMap<string, SettingValue> 
     }
     // etcd's sample configuration has settings without a value, such as "discovery:".
     if (value === null || value === "") continue;
+    // A template writes [] or {} for no members. For other lists, that overrides a default.
+    if (MEMBER_LISTS.includes(setting.name) && typeof value === "object" && Object.keys(value).length === 0) continue;
     if (given.has(setting))
       throw usageError(`${file}: ${given.get(setting)} and ${name} are the same setting; keep only one of them`);
     given.set(setting, name);

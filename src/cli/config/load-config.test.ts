@@ -66,6 +66,10 @@ test("precedence increases from default to file, ETCD_ variables, D_ENGINE_ vari
   assert.equal(load([], { ETCD_CONFIG_FILE: yaml }).config.get("name")?.value, "from-file");
 });
 
+test("auto-compaction-mode needs no retention, as in etcd", () => {
+  assert.equal(node(["--auto-compaction-mode", "revision"]).engine.history, undefined);
+});
+
 test("an unknown key in a file is rejected, but an unknown ETCD_ variable only warns, as in etcd", () => {
   assertRejected(["--config-file", writeConfigFile("yml", "nmae: n1\n")], /unknown setting nmae; did you mean name\?/);
   assertRejected(

@@ -69,6 +69,12 @@ export function loadConfig(line: CommandLine, environment: ProcessIo["environmen
       if (text !== "") set(config, name, parseSettingValue(setting, text, `--${name}`), "flag");
     }
   }
+  // The default retention is a duration, which this mode cannot read.
+  if (
+    config.get("auto-compaction-mode")?.value === "revision" &&
+    config.get("auto-compaction-retention")?.source === DEFAULT_SOURCE
+  )
+    config.delete("auto-compaction-retention");
   if (!config.has("data-dir"))
     set(config, "data-dir", defaultDataDir(String(config.get("name")?.value ?? UNNAMED)), DEFAULT_SOURCE);
   if (config.has("discovery")) applyDiscoveryDefaults(config);
