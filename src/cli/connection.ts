@@ -8,7 +8,7 @@ import { usageError, errnoOf, blameUsage } from "./exit.ts";
 import { readPassword } from "./input.ts";
 import { CLI_TIMEOUT_MS_DEFAULT } from "./limits.ts";
 import { CLIENT_ADDRESS_DEFAULT } from "../options/limits.ts";
-import { findPathProblem, parseList, toDurationText } from "../options/setting-values.ts";
+import { parseList, parsePath, toDurationText } from "../options/setting-values.ts";
 
 /** Largest accepted --timeout: 24 hours, well within the range of a Node.js timer. */
 const CLI_TIMEOUT_MS_MAX = 86_400_000;
@@ -85,10 +85,10 @@ export function connectionOf(
 export function dataDirOf(line: CommandLine, environment: ProcessIo["environment"]): string | undefined {
   const hasEndpoints =
     line.has("endpoints") || readVariable(environment, "D_ENGINE_ENDPOINTS") || environment["ETCDCTL_ENDPOINTS"];
-  const dataDir = line.text("data-dir") ?? (hasEndpoints ? undefined : findVariables(environment).get("D_ENGINE_DATA_DIR"));
-  const problem = findPathProblem(dataDir ?? "");
-  if (problem !== undefined) throw usageError(`${line.has("data-dir") ? "--data-dir" : "D_ENGINE_DATA_DIR"} ${problem}`);
-  if (dataDir === undefined || line.has("data-dir")) return dataDir;
+  const text = line.text("data-dir") ?? (hasEndpoints ? undefined : findVariables(environment).get("D_ENGINE_DATA_DIR"));
+  if (text === undefined) return undefined;
+  if (line.has("data-dir")) return parsePath(text, "--data-dir");
+  const dataDir = parsePath(text, "D_ENGINE_DATA_DIR");
   return isSharedDirectory(dataDir) && readTlsOptions(line, environment) === undefined ? dataDir : undefined;
 }
 

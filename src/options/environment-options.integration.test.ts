@@ -278,6 +278,7 @@ test("a path with stray whitespace, quotes or an unexpanded name is rejected", a
     "~/a",
     "$HOME/a",
     "s3://b/a",
+    "file:./a",
   ]) {
     await assert.rejects(Engine.open({ env: { D_ENGINE_DATA_DIR: dataDir } }), { code: "INVALID_ARGUMENT" }, dataDir);
     await assert.rejects(Engine.open({ dataDir, env: false }), { code: "INVALID_ARGUMENT" }, dataDir);

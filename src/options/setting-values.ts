@@ -1,4 +1,6 @@
 /** Parses and prints the values of settings. The same rules apply to variables, flags and configuration files. */
+import { fileURLToPath } from "node:url";
+import { bestEffort } from "../host/best-effort.ts";
 import { parseDuration } from "../host/time/time-text.ts";
 import { isPem } from "../host/tls/node-pem.ts";
 import { maskPostgresPasswords } from "../postgres/connection.ts";
@@ -82,7 +84,15 @@ export function findPathProblem(path: string): string | undefined {
   if (/^["'“‘]|["'”’]$/.test(path))
     return "starts or ends with a quote, which nothing has removed; write the path without quotes";
   if (/^(?:~|\$[\w{(]|%\w+%)/.test(path)) return "starts with ~ or a variable, which nothing has expanded; write the full path";
+  if (/^file:(?!\/\/)/i.test(path)) return 'would be a relative path that starts with "file:"; remove that prefix';
   return undefined;
+}
+
+/** Returns the path that a path or a file:// URL names. Throws SettingError, which names `origin`. */
+export function parsePath(text: string, origin: string): string {
+  const problem = findPathProblem(text);
+  if (problem !== undefined) throw new SettingError(`${origin} ${problem}`);
+  return bestEffort(() => fileURLToPath(text)) ?? text;
 }
 
 /** Throws SettingError, which names `origin`. */
@@ -116,11 +126,8 @@ export function parseSettingValue(setting: Setting, input: string, origin: strin
       return parseDurationMs(text, origin, setting.bareUnitMs);
     case "list":
       return parseList(text);
-    case "path": {
-      const problem = isPem(input) ? undefined : findPathProblem(input);
-      if (problem !== undefined) throw new SettingError(`${origin} ${problem}`);
-      return input;
-    }
+    case "path":
+      return isPem(input) ? input : parsePath(input, origin);
     default:
       // Whitespace alone, as from a template without a value, must not pass for an unset setting.
       if (text === "") throw new SettingError(`${origin} is blank; give it a value, or remove it`);

@@ -4,6 +4,7 @@ import assert from "node:assert/strict";
 import { readFileSync, writeFileSync } from "node:fs";
 import path from "node:path";
 import { test } from "node:test";
+import { pathToFileURL } from "node:url";
 import { serve } from "../commands/serve.ts";
 import { variableName } from "../../options/setting.ts";
 import { parseDurationMs } from "../../options/setting-values.ts";
@@ -64,6 +65,11 @@ test("precedence increases from default to file, ETCD_ variables, D_ENGINE_ vari
   assert.equal(config.get("data-dir")?.value, "from-file", "an empty variable has no effect");
   assert.equal(config.get("limits-max-txn-ops")?.value, 200);
   assert.equal(load([], { ETCD_CONFIG_FILE: yaml }).config.get("name")?.value, "from-file");
+});
+
+test("a file:// URL names the same directory for the server as for its engine", () => {
+  const settings = node([], { D_ENGINE_DATA_DIR: pathToFileURL(directory).href });
+  assert.deepEqual([settings.directory, settings.engine.dataDir], [directory, directory]);
 });
 
 test("auto-compaction-mode needs no retention, as in etcd", () => {
