@@ -54,6 +54,9 @@ export function parseInteger(text: string): number {
   return Number(text);
 }
 
+/** Parses a list whose option may be repeated. By default, only the last occurrence would count. */
+export const appendToList = (text: string, previous: string | undefined): string => (previous ? `${previous},${text}` : text);
+
 /** Returns an option whose choices ignore case, because etcdctl spells some of them in uppercase. */
 export function choiceOption(flags: string, description: string, choices: readonly string[]): Option {
   const option = new Option(flags, description).choices(choices);

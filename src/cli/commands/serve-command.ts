@@ -1,6 +1,6 @@
 /** Defines the `serve` command without importing the server, which each caller loads in its own way. */
 import { Option } from "commander";
-import { type CliCommand, defineCommand } from "../command.ts";
+import { appendToList, type CliCommand, defineCommand } from "../command.ts";
 import { SETTINGS } from "../../options/server-settings.ts";
 import { version } from "./version.ts";
 import type { Setting } from "../../options/setting.ts";
@@ -37,7 +37,9 @@ function toOptions(setting: Setting): Option[] {
   const placeholder = value?.toLowerCase() ?? (kind === "duration" ? "time" : "value");
   const argument = kind === "flag" ? "" : kind === "ignored" ? " [value]" : ` <${choices?.join("|") ?? placeholder}>`;
   const description = defaultValue === undefined ? help : `${help}. Default: ${toSettingText(setting, defaultValue)}`;
-  return [name, ...aliases].map((each) =>
-    new Option(`--${each}${argument}`, description).hideHelp(ignoredReason !== undefined || each !== name),
-  );
+  return [name, ...aliases].map((each) => {
+    const option = new Option(`--${each}${argument}`, description).hideHelp(ignoredReason !== undefined || each !== name);
+    // With a flag for each member, the last one would otherwise start alone. Under etcd's names, the last flag wins, as in etcd.
+    return each === "bootstrap" || each === "join" ? option.argParser(appendToList) : option;
+  });
 }

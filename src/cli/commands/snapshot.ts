@@ -2,6 +2,7 @@
 import { closeSync, fsyncSync, writeSync } from "node:fs";
 import path from "node:path";
 import {
+  appendToList,
   OUTPUT_OPTION,
   parseInteger,
   defineCommand,
@@ -116,7 +117,11 @@ const restore = defineCommand("snapshot restore <file>", [SKIP_HASH_CHECK_OPTION
   .requiredOption("--data-dir <directory>", "Data directory to create. Must be empty or not exist")
   .option("--name <name>", "Name of this member. Default: default")
   .addOption(new Option("--initial-cluster <name=url,...>", "etcdutl's name for --bootstrap").hideHelp())
-  .option("--bootstrap <name=url,...>", "All members of the new cluster, including this one. Default: this member only")
+  .option(
+    "--bootstrap <name=url,...>",
+    "All members of the new cluster, including this one. Default: this member only",
+    appendToList,
+  )
   .option(
     "--bump-revision <count>",
     "Increase the revision by this amount and discard the history. " +

@@ -72,6 +72,13 @@ test("a file:// URL names the same directory for the server as for its engine", 
   assert.deepEqual([settings.directory, settings.engine.dataDir], [directory, directory]);
 });
 
+test("repeated --bootstrap and --join flags add up", () => {
+  const own = ["--name=b", "--peer-listen=b:1"];
+  assert.deepEqual(node([...own, "--bootstrap=a=a:1", "--bootstrap=b=b:1"]).engine.bootstrap, { a: "a:1", b: "b:1" });
+  assert.deepEqual(node([...own, "--join=a:1", "--join=c:1"]).engine.join, ["a:1", "c:1"]);
+  assert.deepEqual(node([...own, "--join=d:1"]).engine.join, ["d:1"]);
+});
+
 test("auto-compaction-mode needs no retention, as in etcd", () => {
   assert.equal(node(["--auto-compaction-mode", "revision"]).engine.history, undefined);
 });

@@ -78,7 +78,7 @@ export class ClusterFormation implements NodeComponent {
       return this.#options.logger.onBootstrapped();
     const { name, clusterId: cluster } = this.#context.identity;
     const spell = spellerOf(this.#context.options);
-    const message = `bootstrapped a single-node cluster, because ${spell("peer")} was set without ${spell("bootstrap")}`;
+    const message = `bootstrapped a single-node cluster, because ${spell("bootstrap")} lists no other member`;
     this.#context.log("warn", message, { name, cluster });
   }
 
