@@ -13,7 +13,7 @@ const SIZE_UNITS: readonly string[] = ["", "k", "m", "g", "t"];
 /** Quotes a value for an error. It masks passwords in URLs, and whatever may be a key that has ended up in the wrong setting. */
 export function quoteValue(text: string): string {
   const masked = maskPostgresPasswords(text.slice(0, 4_096))
-    .replaceAll(/(?<=\/\/)[^/\s]*@/g, "***@")
+    .replaceAll(/(?<=^|\/\/)[^/\s]*@/g, "***@")
     .replaceAll(/(?<![\w+/=-])(?!\/)(?=[\w+/=-]*\d)[\w+/=-]{32,}/g, "***");
   return JSON.stringify(masked.length > QUOTED_LENGTH_MAX ? `${masked.slice(0, QUOTED_LENGTH_MAX)}...` : masked);
 }

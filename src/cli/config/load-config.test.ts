@@ -757,6 +757,7 @@ test("contradictory settings are rejected", () => {
   assertRejected(["--bootstrap", "n1=http://a:1,n2=http://b:1", "--name", "n1"], /peer-listen is required/);
   assertRejected(["--bootstrap", "n1=http://a:1", "--name", "n2"], /does not include this member, n2/);
   assertRejected(["--bootstrap", "n1"], /expected NAME=URL/);
+  assertRejected(["--listen-client-urls", "root:password@a:1"], /"\*\*\*@a:1" must have a host and a port/);
   assertRejected(["--auto-compaction-retention", "soon"], /must be a duration/);
   assertRejected(["--auto-compaction-mode", "revision", "--auto-compaction-retention", "1h"], /must be a number of revisions/);
   assertRejected(["--initial-cluster-state", "old"], /must be one of new, existing/);
