@@ -1,6 +1,3 @@
-// oxlint-disable-next-line no-restricted-imports -- only constants
-import { constants } from "node:os";
-
 /** Returns undefined if `operation` throws. For what the operating system may lack or deny, and the caller can do without. */
 export function bestEffort<T>(operation: () => T): T | undefined {
   try {
@@ -15,7 +12,8 @@ export function systemErrorCode(error: unknown): string | undefined {
   const { code, errno } = (error ?? {}) as { readonly code?: unknown; readonly errno?: number };
   if (typeof code !== "string") return undefined;
   if (!/^unknown/i.test(code)) return code;
-  // libuv has no name for some errors, such as EDQUOT and ESTALE.
+  // libuv has no name for some errors, such as EDQUOT and ESTALE. An import would also reach the dashboard's page.
+  const { constants } = process.getBuiltinModule("node:os");
   return Object.entries(constants.errno).find(([, number]) => -number === errno)?.[0] ?? code;
 }
 
