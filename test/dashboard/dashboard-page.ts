@@ -22,14 +22,16 @@ export class DashboardPage {
   private constructor(page: Page, url: string) {
     this.page = page;
     this.#url = url;
-    page.setDefaultTimeout(60_000);
+    page.setDefaultTimeout(15_000);
     page.on("pageerror", (error) => this.#problems.push(String(error.stack)));
     page.on("console", (message) => void (/Content.Security.Policy/.test(message.text()) && this.#problems.push(message.text())));
   }
 
   static async open(context: TestContext, url: string): Promise<DashboardPage> {
     browser ??= launchBrowser([`--host-resolver-rules=MAP ${PUBLIC_HOST} 127.0.0.1`]);
-    const page = await (await browser).newPage({ viewport: { width: 1360, height: 820 }, reducedMotion: "reduce" });
+    const page = await (
+      await browser
+    ).newPage({ viewport: { width: 1360, height: 820 }, reducedMotion: "reduce", ignoreHTTPSErrors: true });
     context.after(() => page.close());
     const dashboard = new DashboardPage(page, url);
     await page.goto(url);

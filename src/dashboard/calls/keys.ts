@@ -1,6 +1,7 @@
 /** The calls that browse, search and edit keys. */
 import type { SearchOptions } from "../../client/inspection.ts";
 import type { Op } from "../../client/transaction.ts";
+import { EngineError } from "../../errors.ts";
 import { mapKey } from "../../core/bytes.ts";
 import { DASHBOARD_CALL_TIMEOUT_MS, DASHBOARD_PAGE_ROWS } from "../limits.ts";
 import {
@@ -96,7 +97,13 @@ export async function writeIfUnchanged(
   op: Op,
 ): Promise<void> {
   const modRevision = params.number("modRevision");
-  const { succeeded } = await client.txn({ compare: [{ key: params.key("key"), modRevision }], success: [op] }, { signal });
+  const txn = { compare: [{ key: params.key("key"), modRevision }], success: [op] };
+  const { succeeded } = await client.txn(txn, { signal }).catch((error: unknown) => {
+    // The comparison is denied first, but the user has asked for a write.
+    if (!EngineError.is(error, "PERMISSION_DENIED")) throw error;
+    const message = "permission denied: changing this key requires read and write access to it";
+    throw new EngineError("PERMISSION_DENIED", message, error.details, { cause: error });
+  });
   if (succeeded) return;
   throw staleViewError(
     `the key ${modRevision === 0 ? "already exists" : "has changed since you opened it"}, so nothing was written`,

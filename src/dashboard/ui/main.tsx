@@ -1,7 +1,7 @@
 /** The entry point of the dashboard's page. */
 import { render } from "preact";
 import { useLayoutEffect, useState } from "preact/hooks";
-import { Loaded } from "./components/layout.tsx";
+import { Loaded, OutageAdvice } from "./components/layout.tsx";
 import { Login } from "./login.tsx";
 import { Logo, Shell } from "./shell.tsx";
 import { hasCode } from "./state/api.ts";
@@ -25,6 +25,7 @@ function App() {
           <Logo />
         </h1>
         {needsLogin ? <Login /> : <Loaded query={{ error }}>{() => null}</Loaded>}
+        {(hasCode(error, "UNAVAILABLE") || hasCode(error, "TIMEOUT")) && <OutageAdvice />}
       </main>
     );
   return (

@@ -1,8 +1,8 @@
 /** What surrounds every screen: navigation, keyboard shortcuts, the connection's state, dialogs and confirmations. */
-import { useEffect, useErrorBoundary, useLayoutEffect, useRef } from "preact/hooks";
+import { useEffect, useErrorBoundary, useLayoutEffect, useMemo, useRef } from "preact/hooks";
 import { ClusterScreen } from "./cluster/cluster-screen.tsx";
 import { SlowScreen } from "./cluster/slow-screen.tsx";
-import { ActionButton, dialog, Dialog, DialogButton } from "./components/controls.tsx";
+import { ActionButton, dialog, Dialog, DialogButton, resumeDialog } from "./components/controls.tsx";
 import { Icon } from "./components/icon.tsx";
 import { Badge, Header, Notice, type Children, LinkButton, Button } from "./components/layout.tsx";
 import { LeasesScreen } from "./cluster/leases-screen.tsx";
@@ -46,7 +46,8 @@ export function Shell({ connectionError }: { connectionError: Error | undefined 
   const current = screens.find(({ id }) => id === screen);
   const main = useRef<HTMLElement>(null);
   useShortcuts();
-  useEffect(() => () => dialog.set(undefined), []);
+  // Before the first render, which must not show another user's dialog.
+  useMemo(() => resumeDialog(user), [user]);
   useLayoutEffect(() => {
     document.title = `${current?.title ?? "Not found"} · ${member} · d-engine`;
     document.querySelector('[aria-current="page"]')?.scrollIntoView({ inline: "center", block: "nearest" });
@@ -88,7 +89,7 @@ export function Shell({ connectionError }: { connectionError: Error | undefined 
           </div>
         </div>
       </header>
-      <main ref={main} class="stack" tabIndex={-1}>
+      <main ref={main} class="stack" tabIndex={-1} data-stale={connectionError !== undefined}>
         <ConnectionNotice error={connectionError} />
         <ErrorBoundary key={screen}>
           {current ? (

@@ -1,77 +1,28 @@
 import assert from "node:assert/strict";
-import { generateKeyPairSync } from "node:crypto";
 import { once } from "node:events";
 import { writeFileSync } from "node:fs";
-import {
-  createServer as createHttpServer,
-  type IncomingHttpHeaders,
-  type IncomingMessage,
-  type RequestListener,
-} from "node:http";
-import { createServer } from "node:https";
+import { createServer as createHttpServer, type IncomingMessage, type RequestListener } from "node:http";
 import { connect, type AddressInfo, type Socket } from "node:net";
 import path from "node:path";
 import { pipeline } from "node:stream";
 import { test, type TestContext } from "node:test";
 import { gzipSync } from "node:zlib";
-import { SignJWT, type JWTPayload } from "jose";
+import type { JWTPayload } from "jose";
 import { createCertificate, generatePrivateKey } from "../../host/tls/node-x509.ts";
 import { AuthStore } from "../../core/kv/auth/auth-store.ts";
 import { until } from "../../host/test/until.ts";
 import { EngineError, type LogRecord } from "../../index.ts";
-import { CERTIFICATE, KEY } from "../../rpc/test/certificate.ts";
 import { startServed } from "../test/wire.ts";
 import { ManualClock } from "../../transport/test/manual-clock.ts";
 import { TOKEN_LENGTH_MAX } from "../../wire/limits.ts";
 import { OidcVerifier } from "./oidc-verifier.ts";
 import { resolveAuthOptions, type OidcOptions } from "./auth-options.ts";
 import { setUpAuth, BAD_TOKEN, DENIED, logIn, logOut, readWith, startWithAuth } from "./test/auth-server.ts";
+import { keySetOf, startIssuer } from "./test/issuer.ts";
 import { temporaryDirectory } from "../../../test/support/temporary-directory.ts";
 import { SignatureQueue } from "./tokens.ts";
 
-const PAIRS = {
-  one: generateKeyPairSync("ec", { namedCurve: "P-256" }),
-  two: generateKeyPairSync("ec", { namedCurve: "P-256" }),
-};
-
 const WAIT_MS = 60_000;
-
-function keySetOf(kids: readonly (keyof typeof PAIRS)[]): string {
-  return JSON.stringify({ keys: kids.map((kid) => ({ kid, ...PAIRS[kid].publicKey.export({ format: "jwk" }) })) });
-}
-
-/** Starts an HTTPS issuer. Tests can change the keys that it publishes or override its key response. */
-async function startIssuer(t: TestContext, tls = { cert: CERTIFICATE, key: KEY }) {
-  const state = {
-    published: ["one"] as (keyof typeof PAIRS)[],
-    fetches: 0,
-    requests: [] as IncomingHttpHeaders[],
-    handler: undefined as RequestListener | undefined,
-  };
-  const server = createServer(tls, (request, response) => {
-    state.requests.push(request.headers);
-    if (request.url === "/realm/.well-known/openid-configuration")
-      return void response.end(JSON.stringify({ issuer, jwks_uri: `${issuer}/keys` }));
-    state.fetches++;
-    if (state.handler !== undefined) return state.handler(request, response);
-    response.end(keySetOf(state.published));
-  });
-  await once(server.listen(0, "127.0.0.1"), "listening");
-  t.after(() => server.close());
-  const issuer: string = `https://127.0.0.1:${(server.address() as AddressInfo).port}/realm`;
-  const sign = (claims: JWTPayload, kid: keyof typeof PAIRS = "one", header: object = { kid }): Promise<string> =>
-    new SignJWT({
-      iss: issuer,
-      aud: "store",
-      sub: "ann",
-      iat: Math.floor(Date.now() / 1_000),
-      exp: Date.now() / 1_000 + 1e6,
-      ...claims,
-    })
-      .setProtectedHeader({ alg: "ES256", ...header })
-      .sign(PAIRS[kid].privateKey);
-  return { state, sign, oidc: { issuer, audience: "store", ca: CERTIFICATE } };
-}
 
 test("an issuer's token identifies a user and must match the audience", async (t) => {
   const { oidc, sign, state } = await startIssuer(t);

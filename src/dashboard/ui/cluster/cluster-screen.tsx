@@ -8,6 +8,7 @@ import {
   Header,
   Loaded,
   Notice,
+  OutageAdvice,
   RelativeTime,
   Table,
   Tabs,
@@ -27,16 +28,7 @@ import { Slot } from "../components/slot.tsx";
 
 const POWERS_OF_TWO = Array.from({ length: 36 }, (_, power) => 2 ** power);
 const ERROR_LABELS = { unreachable: "unreachable", timeout: "not responding", notStarted: "not started" };
-const REPORT_COLUMNS = [
-  "#Lag",
-  "#Sync p99",
-  "#Event-loop delay",
-  "#On disk",
-  "#Uptime",
-  "Version",
-  "Record store",
-  "Certificate expiry",
-];
+const REPORT_COLUMNS = ["#Lag", "#Sync p99", "#Loop delay", "#On disk", "#Uptime", "Version", "Certificate"];
 const EVENT_TONES = { info: "neutral", warn: "warn", error: "bad" } as const;
 
 export const ClusterScreen = () => (useSession().isAdmin ? <Overview /> : <Membership />);
@@ -61,7 +53,7 @@ function Overview() {
             <Card title="Members">
               <Table label="Members" columns={["Name", "Role", "Peer address", ...REPORT_COLUMNS]}>
                 {cluster.members.map((member) => (
-                  <MemberRow key={member.id} {...member} />
+                  <MemberRow key={member.id} {...member} isStale={query.error !== undefined} />
                 ))}
               </Table>
             </Card>
@@ -79,7 +71,7 @@ function Summary({ cluster: { members, leader, memberId, findings }, isStale }: 
   const leading = members.find(({ id }) => id === leader);
   const report = leading?.report ?? members.find(({ id }) => id === memberId)?.report;
   const up = members.filter(({ errorKind }) => errorKind === undefined).length;
-  const isDegraded = up < members.length || findings.some(({ severity }) => severity === "critical");
+  const isDegraded = up < members.length || findings.some(({ severity, check }) => severity === "critical" || check === "task");
   const summarize = (): [string, Tone] => {
     if (isStale) return ["Unknown", "neutral"];
     if (leading === undefined) return ["No leader", "bad"];
@@ -151,7 +143,14 @@ function Charts({ cluster, windowMs }: { cluster: ClusterState; windowMs: number
   );
 }
 
-function MemberRow({ id, name, role, peerAddress, report, error, errorKind }: ClusterState["members"][number]) {
+type MemberProps = ClusterState["members"][number] & { isStale: boolean };
+
+function RoleBadge({ role, problem, isStale }: { role: string; problem: string | undefined; isStale: boolean }) {
+  if (isStale) return <Badge>was {problem ?? role}</Badge>;
+  return <Badge tone={problem ? "bad" : role === "leader" ? "good" : "neutral"}>{problem ?? role}</Badge>;
+}
+
+function MemberRow({ id, name, role, peerAddress, report, error, errorKind, isStale }: MemberProps) {
   const certificate = report?.certificates.toSorted((a, b) => Date.parse(a.expiresAt) - Date.parse(b.expiresAt))[0];
   return (
     <tr>
@@ -159,9 +158,7 @@ function MemberRow({ id, name, role, peerAddress, report, error, errorKind }: Cl
         {name || id}
       </th>
       <td>
-        <Badge tone={errorKind ? "bad" : role === "leader" ? "good" : "neutral"}>
-          {errorKind ? ERROR_LABELS[errorKind] : role}
-        </Badge>
+        <RoleBadge role={role} problem={errorKind && ERROR_LABELS[errorKind]} isStale={isStale} />
       </td>
       <td class="nowrap">
         <code>{peerAddress || "–"}</code>
@@ -186,11 +183,13 @@ function MemberRow({ id, name, role, peerAddress, report, error, errorKind }: Cl
           <Num>
             <RelativeTime time={Date.parse(report.startedAt) - report.clockOffsetMs} isElapsed />
           </Num>
-          <td>{report.version}</td>
-          <td>{report.recordStore ?? "–"}</td>
+          <td class="nowrap">
+            {report.version}
+            <small>{report.recordStore}</small>
+          </td>
           <td>
             {certificate === undefined ? (
-              <span class="muted">No certificate</span>
+              <span class="muted">None</span>
             ) : (
               <Badge tone={certificate.warning ? "warn" : "neutral"}>
                 <RelativeTime time={certificate.expiresAt} />
@@ -232,17 +231,25 @@ function Events({ cluster }: { cluster: ClusterState }) {
 }
 
 function Membership() {
+  const query = useCall("members", {}, POLL_MS);
+  const isDegraded = query.error !== undefined || query.data?.members.some(({ isAlive }) => isAlive === false);
   return (
     <>
       <Header title="Cluster" about={`As seen from ${useSession().member}`} />
       <Card title="Members">
-        <Loaded query={useCall("members", {}, POLL_MS)}>
+        <Loaded query={query}>
           {({ members, leader }) => (
             <Table label="Members" columns={["Name", "Role", "Client addresses"]}>
-              {members.map(({ id, name, role, clientAddresses }) => (
+              {members.map(({ id, name, role, isAlive, clientAddresses }) => (
                 <tr>
                   <th scope="row">{name || id}</th>
-                  <td>{id === leader ? <Badge tone="good">leader</Badge> : <Badge>{role}</Badge>}</td>
+                  <td>
+                    <RoleBadge
+                      role={id === leader ? "leader" : role}
+                      problem={isAlive === false ? ERROR_LABELS.unreachable : undefined}
+                      isStale={query.error !== undefined}
+                    />
+                  </td>
                   <td>
                     <code>{clientAddresses.join(", ") || "–"}</code>
                   </td>
@@ -251,6 +258,7 @@ function Membership() {
             </Table>
           )}
         </Loaded>
+        {isDegraded && <OutageAdvice />}
         <Footnote>Charts, events and slow requests cover all users, so they require the root role.</Footnote>
       </Card>
     </>

@@ -10,10 +10,45 @@ import { Notice, type Children, LinkButton, Button } from "./layout.tsx";
 
 /** The open dialog. It keeps the props that it was opened with, so a poll cannot change what the user confirms. */
 export const dialog = new Store<ComponentChildren>(undefined);
-const closeDialog = () => dialog.set(undefined);
+/** What the user has typed into it. It outlasts the dialog's components, which an expired login removes. */
+const drafts = new Map<string, string>();
 const hasUnsavedEdit = () => document.querySelector('[data-unsaved="true"]') !== null;
 addEventListener("hashchange", () => hasUnsavedEdit() || closeDialog());
-addEventListener("beforeunload", (event) => void (hasUnsavedEdit() && event.preventDefault()));
+addEventListener("beforeunload", (event) => void ((hasUnsavedEdit() || drafts.size > 0) && event.preventDefault()));
+// The second click of a double click may hit whatever the first has moved under the pointer.
+addEventListener("click", (event) => event.detail > 1 && (event.target as Element).closest("button") && swallow(event), true);
+
+/** After a click on one ActionButton, all of them ignore clicks for this long, which is the usual limit of a double click. */
+const DOUBLE_CLICK_MS = 500;
+const isJustClicked = new Store(false);
+let dialogUser: string | undefined;
+
+function swallow(event: Event): void {
+  event.preventDefault();
+  event.stopPropagation();
+}
+
+function closeDialog(): void {
+  drafts.clear();
+  dialog.set(undefined);
+}
+
+/** Called when a user has logged in. A dialog with a draft reopens, but only for the user who has typed it. */
+export function resumeDialog(user: string | undefined): void {
+  if (drafts.size === 0 || user !== dialogUser) closeDialog();
+  dialogUser = user;
+}
+
+/** Like useState(), for the text of a dialog's field. */
+export function useDraft(field: string, original: string): readonly [text: string, setText: (text: string) => void] {
+  const [text, setText] = useState(drafts.get(field) ?? original);
+  const update = (next: string) => {
+    if (next === original) drafts.delete(field);
+    else drafts.set(field, next);
+    setText(next);
+  };
+  return [text, update];
+}
 
 export function DialogButton({
   opens,
@@ -29,8 +64,14 @@ export function DialogButton({
 
 export function ActionButton({ action, done, children }: Children & { action: () => Promise<unknown>; done: string }) {
   const [isBusy, run] = useAction((message) => toast.set({ text: toSentence(message), isError: true }));
+  const onClick = () => {
+    if (isJustClicked.value) return;
+    isJustClicked.set(true);
+    setTimeout(() => isJustClicked.set(false), DOUBLE_CLICK_MS);
+    run(() => action().then(() => done));
+  };
   return (
-    <button type="button" aria-busy={isBusy} onClick={() => run(() => action().then(() => done))}>
+    <button type="button" aria-busy={isBusy} aria-disabled={isJustClicked.use()} onClick={onClick}>
       {children}
     </button>
   );
@@ -94,8 +135,14 @@ export function Dialog({ title, confirm, dismiss = "Cancel", action, isDestructi
       return confirmation;
     });
   };
+  // A browser lets a page prevent only the first of several cancel events.
+  const onKeyDown = (event: KeyboardEvent) => {
+    if (event.key !== "Escape" || drafts.size === 0) return;
+    event.preventDefault();
+    if (window.confirm("Discard your changes?")) element.current!.close();
+  };
   return (
-    <dialog ref={element} aria-labelledby="dialog-title" onClose={closeDialog}>
+    <dialog ref={element} aria-labelledby="dialog-title" onClose={closeDialog} onKeyDown={onKeyDown}>
       <Form class="stack" onSubmit={submit}>
         <h2 id="dialog-title">{title}</h2>
         {children}

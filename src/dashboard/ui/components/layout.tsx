@@ -54,6 +54,13 @@ export function Notice({ tone, action, children }: Children & { tone: Tone; acti
   );
 }
 
+export const OutageAdvice = () => (
+  <Footnote>
+    The cluster serves only while a majority of its voters runs. Start the members that are down. On a member's machine,{" "}
+    <code>d-engine doctor --data-dir DIRECTORY</code> names them.
+  </Footnote>
+);
+
 export function Empty({ icon, title, example, children }: Children & { icon: IconName; title: string; example?: string }) {
   return (
     <div class="empty">

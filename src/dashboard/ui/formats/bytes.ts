@@ -13,15 +13,22 @@ const escapeBytes = (bytes: Uint8Array) => Array.from(bytes, (byte) => `\\x${toH
 /** More accents than any script puts on one letter. They would cover the neighboring lines. */
 const STACKED_MARKS = /\p{M}{9,}/gu;
 
+/** What can be joined: a pictograph, or a letter of a script other than Latin. */
+const JOINABLE = String.raw`[[\p{L}\p{M}\p{Extended_Pictographic}\p{Emoji_Modifier}]--[\p{Script=Latin}]]`;
+/** Characters that a page would hide or merge. A joiner within an emoji or a word is visible, and so is a lone space. */
+const INVISIBLE = new RegExp(
+  String.raw`(?!(?<=${JOINABLE})[\u200c\u200d]${JOINABLE})[\p{Cc}\p{Cf}]|[\p{Z}--[ ]]|(?<=^|[ \/]) | (?=$|[ \/])|\\(?=x)`,
+  "gv",
+);
+
 export const withoutStackedMarks = (text: string) => text.replaceAll(STACKED_MARKS, "\uFFFD");
 const escapeText = (text: string) => escapeBytes(encodeText(text));
 
 /** Shows a key unambiguously: invalid bytes and invisible characters become `\xNN`. parseKey() is its inverse. */
 export function showKey(key: ByteString): string {
   return (
-    decodeText(mapKeyToBytes(key))
-      ?.replaceAll(/[\p{Cc}\p{Cf}]|\\(?=x)/gu, escapeText)
-      .replaceAll(STACKED_MARKS, escapeText) ?? key.replaceAll(/[^ -~]|\\(?=x)/g, (char) => escapeBytes(mapKeyToBytes(char)))
+    decodeText(mapKeyToBytes(key))?.replaceAll(INVISIBLE, escapeText).replaceAll(STACKED_MARKS, escapeText) ??
+    key.replaceAll(/[^!-~]|\\(?=x)/g, (char) => escapeBytes(mapKeyToBytes(char)))
   );
 }
 

@@ -8,7 +8,7 @@ import { indentJson } from "./values.ts";
 import { formatDuration } from "./units.ts";
 
 test("every key and value survives being shown and parsed", async () => {
-  const unit = fc.constantFrom("\\", "x", "4", "f", "é", "\n", "\uFEFF", "/");
+  const unit = fc.constantFrom("\\", "x", "4", "f", "é", "\n", "\uFEFF", "/", " ", "\u200d", "👩");
   const keys = fc.oneof(fc.uint8Array().map(mapKey), fc.string({ unit }).map(textToKey));
   await fc.assert(
     fc.property(keys, (key) => parseKey(showKey(key)) === key),
@@ -20,6 +20,12 @@ test("every key and value survives being shown and parsed", async () => {
 test("ordinary accents are shown, and stacked ones are escaped", () => {
   assert.equal(showKey(textToKey("e\u0301")), "e\u0301");
   assert.equal(showKey(textToKey(`e${"\u0301".repeat(9)}`)), `e${String.raw`\xcc\x81`.repeat(9)}`);
+});
+
+test("keys that differ in spaces look different, and joined emoji and Persian stay text", () => {
+  const shown = ["c d", "c  d", "c d ", "c\u00a0d", "a\u200db"].map((key) => showKey(textToKey(key)));
+  assert.deepEqual(shown, ["c d", "c\\x20\\x20d", "c d\\x20", "c\\xc2\\xa0d", "a\\xe2\\x80\\x8db"]);
+  for (const key of ["👩\u200d💻", "می\u200cخواهم"]) assert.equal(showKey(textToKey(key)), key);
 });
 
 test("a duration is not cut down to whole minutes", () => {

@@ -20,7 +20,7 @@ type Props = { prefix: ByteString; revision: number | undefined; query: Query<Li
 export function DirectoryPanel({ prefix, revision, query }: Props) {
   const { readable, writable } = useSession();
   const canRead = coversPrefix(readable, prefix);
-  const canWrite = canRead && coversPrefix(writable, prefix);
+  const canWrite = canRead && coversPrefix(writable, prefix) && query.error === undefined;
   const hasKeys = (query.data?.children.length ?? 0) > 0;
   const actions = (
     <>

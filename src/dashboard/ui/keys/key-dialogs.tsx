@@ -1,13 +1,13 @@
 /** Creates and edits one key, and deletes one or many. Each write is guarded by the revision that the user saw. */
-import { useState } from "preact/hooks";
+import { useRef, useState } from "preact/hooks";
 import { encodeText } from "../../../host/text.ts";
 import type { Base64, ByteString, StoredValue, PrefixSummary } from "../../protocol.ts";
 import { Diff } from "../components/code.tsx";
-import { Dialog, bindText, Field, Editor } from "../components/controls.tsx";
+import { Dialog, bindText, Field, Editor, useDraft } from "../components/controls.tsx";
 import { Loaded, Notice, Button, Table, Footnote } from "../components/layout.tsx";
-import { fromBase64, parseHex, parseKey, showKey, toBase64, toHex, toPrintable } from "../formats/bytes.ts";
+import { fromBase64, parseHex, parseKey, showKey, textToKey, toBase64, toHex, toPrintable } from "../formats/bytes.ts";
 import { indentJson, isJsonDocument } from "../formats/values.ts";
-import { call, hasCode, type Json, type Result } from "../state/api.ts";
+import { call, CallError, hasCode, type Json, type Result } from "../state/api.ts";
 import { useCall } from "../state/query.ts";
 import { navigate } from "../state/route.ts";
 import { linkToKey } from "./links.tsx";
@@ -16,28 +16,50 @@ import { plural } from "../formats/units.ts";
 function toDraft(value: Base64) {
   const bytes = fromBase64(value);
   const text = toPrintable(bytes);
-  // A text area would silently turn carriage returns into line feeds.
-  const isHex = text === undefined || text.includes("\r");
-  return { text: isHex ? toHex(bytes) : text, isHex, isJson: !isHex && isJsonDocument(text) };
+  // A text area turns every line break into a line feed, which can be undone only if they are all alike.
+  const hasCrlf = text?.includes("\r") === true;
+  const isHex = text === undefined || (hasCrlf && /\r(?!\n)|(?<!\r)\n/.test(text));
+  return { text: isHex ? toHex(bytes) : text.replaceAll("\r", ""), isHex, hasCrlf, isJson: !isHex && isJsonDocument(text) };
+}
+
+function fromDraft(text: string, { isHex, hasCrlf }: ReturnType<typeof toDraft>): Base64 {
+  return toBase64(isHex ? parseHex(text) : encodeText(hasCrlf ? text.replaceAll("\n", "\r\n") : text));
+}
+
+/** Takes what the user has typed literally. The directory that the field began with may have escapes. */
+function toTypedKey(text: string, directory: ByteString): ByteString {
+  const shown = showKey(directory);
+  return text.startsWith(shown) ? directory + textToKey(text.slice(shown.length)) : textToKey(text);
 }
 
 /** Without `stored`, creates a key whose name starts with `name`. */
 export function EditDialog({ name, stored }: { name: ByteString; stored?: Json<StoredValue> }) {
   const [original] = useState(() => toDraft(stored?.value ?? ""));
-  const [keyText, setKeyText] = useState(showKey(name));
-  const [text, setText] = useState(original.text);
+  const [keyText, setKeyText] = useDraft("key", showKey(name));
+  const [text, setText] = useDraft("value", original.text);
+  const [hasEscapes, setHasEscapes] = useState(false);
   const [conflict, setConflict] = useState<Result<"get">>();
+  /** The writes that may have been applied although they failed. */
+  const unconfirmed = useRef<string[]>([]).current;
   const isJson = isJsonDocument(text);
   const valueLabel = original.isHex ? "Value, in hex" : "Value";
-  const save = async () => {
-    const key = parseKey(keyText);
-    const value = toBase64(original.isHex ? parseHex(text) : encodeText(text));
+  const put = async (key: ByteString, value: Base64, modRevision: number): Promise<void> => {
     try {
-      await call("put", { key, value, modRevision: (conflict ? conflict.stored : stored)?.modRevision ?? 0 });
+      await call("put", { key, value, modRevision });
     } catch (error) {
-      if (stored && hasCode(error, "REJECTED")) setConflict(await call("get", { key }));
+      if (error instanceof CallError && error.mayHaveApplied) unconfirmed.push(`${value} ${key}`);
+      if (!hasCode(error, "REJECTED")) throw error;
+      const current = await call("get", { key });
+      const now = current.stored;
+      if (now && unconfirmed.splice(0).includes(`${now.value} ${key}`))
+        return now.value === value ? undefined : put(key, value, now.modRevision);
+      if (stored) setConflict(current);
       throw error;
     }
+  };
+  const save = async () => {
+    const key = hasEscapes ? parseKey(keyText) : toTypedKey(keyText, name);
+    await put(key, fromDraft(text, original), (conflict ? conflict.stored : stored)?.modRevision ?? 0);
     if (!stored) navigate(linkToKey(key));
     return `Saved ${keyText}`;
   };
@@ -49,6 +71,12 @@ export function EditDialog({ name, stored }: { name: ByteString; stored?: Json<S
       action={save}
     >
       {!stored && <Field label="Key" class="mono" required spellcheck={false} {...bindText(keyText, setKeyText)} />}
+      {toTypedKey(keyText, name) !== parseKey(keyText) && (
+        <label class="row">
+          <input type="checkbox" checked={hasEscapes} onChange={() => setHasEscapes(!hasEscapes)} /> Read <code>\xNN</code> as one
+          byte
+        </label>
+      )}
       <Editor label={valueLabel} original={original.text} text={text} onEdit={setText} rows={conflict ? 6 : 12} />
       {isJson && (
         <div>
@@ -69,10 +97,33 @@ export function EditDialog({ name, stored }: { name: ByteString; stored?: Json<S
   );
 }
 
-export function DeleteDialog({ name, stored: { modRevision, lease } }: { name: ByteString; stored: Json<StoredValue> }) {
-  const remove = () => call("delete", { key: name, modRevision }).then(() => `Deleted ${showKey(name)}`);
+export function DeleteDialog({ name, stored: seen }: { name: ByteString; stored: Json<StoredValue> }) {
+  const [stored, setStored] = useState(seen);
+  const { modRevision, lease } = stored;
+  const remove = async () => {
+    try {
+      await call("delete", { key: name, modRevision });
+    } catch (error) {
+      if (!hasCode(error, "REJECTED")) throw error;
+      const current = await call("get", { key: name });
+      if (current.stored === undefined) return `${showKey(name)} has already been deleted`;
+      setStored(current.stored);
+      throw error;
+    }
+    return `Deleted ${showKey(name)}`;
+  };
   return (
-    <Dialog title={`Delete ${showKey(name)}?`} confirm="Delete" isDestructive action={remove}>
+    <Dialog
+      title={`Delete ${showKey(name)}?`}
+      confirm={stored === seen ? "Delete" : "Delete anyway"}
+      isDestructive
+      action={remove}
+    >
+      {stored !== seen && (
+        <div class="card short">
+          <Diff before={seen.value} after={stored.value} />
+        </div>
+      )}
       {lease ? (
         <Notice tone="warn">
           This key has a lease. If it belongs to a lock, deleting it admits the next holder while the current one may still be

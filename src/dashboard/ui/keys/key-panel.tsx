@@ -40,14 +40,16 @@ export function KeyPanel({ name, revision }: { name: ByteString; revision: numbe
             </DialogButton>
           </>
         ) : (
-          <Slot slot="versionAction" name={name} value={stored.value} revision={stored.modRevision} isInHistory={false} />
+          !stored.lease && (
+            <Slot slot="versionAction" name={name} value={stored.value} revision={stored.modRevision} isInHistory={false} />
+          )
         ))}
     </>
   );
   return (
     <Card title={<Breadcrumbs path={name} />} actions={actions}>
       {tab === "history" ? (
-        <History name={name} canWrite={canWrite} />
+        <History name={name} canWrite={canWrite && !stored?.lease} />
       ) : (
         <Loaded query={query}>
           {() =>
@@ -94,7 +96,7 @@ function Current({ name, stored }: { name: ByteString; stored: Json<StoredValue>
 function History({ name, canWrite }: { name: ByteString; canWrite: boolean }) {
   const { version } = route.use().params;
   return (
-    <Loaded query={useCall("history", { key: name })}>
+    <Loaded query={useCall("history", { key: name }, POLL_MS)}>
       {({ versions, more }) => {
         const selected = versions.findIndex(({ revision }) => String(revision) === version);
         const at = Math.max(0, selected);

@@ -10,6 +10,8 @@ export type Listing = Result<"children">;
 export class Listings extends Store<ReadonlyMap<ByteString, Query<Listing>>> {
   readonly #revision: number | undefined;
   readonly #requests = new Map<ByteString, AbortController>();
+  /** How many entries of each directory the user has asked for, so that a refresh shows as many. */
+  readonly #shownCounts = new Map<ByteString, number>();
   /** Sizes are requested one at a time, which leaves the browser's connections free for the next click. */
   #sizes: Promise<unknown> = Promise.resolve();
 
@@ -40,8 +42,13 @@ export class Listings extends Store<ReadonlyMap<ByteString, Query<Listing>>> {
     };
     try {
       const page = await call("children", { ...params, sizes: false }, signal);
+      const listing = { ...page, children: [...(earlier?.children ?? []), ...page.children] };
+      const shownCount = this.#shownCounts.get(prefix) ?? 0;
+      const isPartial = listing.cursor !== undefined && listing.children.length < shownCount;
+      if (earlier !== undefined) this.#shownCounts.set(prefix, Math.max(shownCount, listing.children.length));
       // Sizes that are already on screen stay until the new ones arrive.
-      update(withSizes({ ...page, children: [...(earlier?.children ?? []), ...page.children] }, this.value.get(prefix)?.data));
+      if (isPartial) await this.load(prefix, listing);
+      else update(withSizes(listing, this.value.get(prefix)?.data));
       if (page.children.every(({ kind }) => kind === "key")) return;
       const request = this.#sizes.then(() => call("children", { ...params, revision: page.revision, sizes: true }, signal));
       this.#sizes = Promise.allSettled([request]);

@@ -9,12 +9,18 @@ export const SessionContext = createContext<DashboardSession | undefined>(undefi
 export const useSession = () => useContext(SessionContext)!;
 
 let clockOffsetMs = 0;
+/** Set while the server does not respond, so that the ages of stale data stand still. */
+let lostAtMs: number | undefined;
 /** Ages are computed on the server's clock, because the browser's may be wrong. */
-export const serverNowMs = () => Date.now() + clockOffsetMs;
+export const serverNowMs = () => (lostAtMs ?? Date.now()) + clockOffsetMs;
 
 /** Returns `previous` if nothing has changed, so that a poll does not render the screen again. */
 export async function loadSession(signal: AbortSignal, previous: DashboardSession | undefined): Promise<DashboardSession> {
-  const session = await call("session", {}, signal);
+  const session = await call("session", {}, signal).catch((error: unknown) => {
+    lostAtMs ??= Date.now();
+    throw error;
+  });
+  lostAtMs = undefined;
   clockOffsetMs = session.nowMs - Date.now();
   return JSON.stringify({ ...previous, nowMs: session.nowMs }) === JSON.stringify(session) ? previous! : session;
 }

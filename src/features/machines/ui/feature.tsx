@@ -10,7 +10,7 @@ import { call } from "../../../dashboard/ui/state/api.ts";
 import { useCall } from "../../../dashboard/ui/state/query.ts";
 import { coversPrefix, useSession } from "../../../dashboard/ui/state/session.ts";
 
-const COLUMNS = ["Name", "#Version", "#Revision", "#State", "#Stored", "#Entries to replay", "Processes", ""];
+const COLUMNS = ["Name", "#Version", "#Revision", "#Size", "#Last snapshot", "#Entries to replay", "Processes", ""];
 
 export const MACHINE_UI: UiFeature = {
   screen: { id: "machines", title: "State machines", icon: "machine", shortcut: "m", Screen: MachinesScreen },
@@ -38,8 +38,8 @@ function MachinesScreen() {
                   </th>
                   <Num label="Version">{machine.version}</Num>
                   <Num label="Revision">{formatCount(machine.revision)}</Num>
-                  <Num label="State">{formatBytes(machine.stateBytes)}</Num>
-                  <Num label="Stored">{formatBytes(machine.storedBytes)}</Num>
+                  <Num label="Size">{formatBytes(machine.storedBytes)}</Num>
+                  <Num label="Last snapshot">{formatBytes(machine.stateBytes)}</Num>
                   <Num label="Entries to replay">{formatCount(machine.tailEntries)}</Num>
                   <td>
                     {machine.processes
@@ -64,7 +64,12 @@ function MachinesScreen() {
 function DeleteDialog(machine: { name: string; namespace: string }) {
   const remove = () => call("deleteMachine", machine).then(() => `Deleted ${machine.name}`);
   return (
-    <Dialog title={`Delete ${machine.name}?`} confirm="Delete" isDestructive action={remove}>
+    <Dialog
+      title={`Delete ${machine.name}${machine.namespace && ` in ${machine.namespace}`}?`}
+      confirm="Delete"
+      isDestructive
+      action={remove}
+    >
       <p>Its state is lost, and the processes that have it open stop serving it. Only a backup can bring it back.</p>
     </Dialog>
   );

@@ -36,7 +36,8 @@ const reads: DashboardHandlers<QueueReads> = {
   async queue(params, context) {
     const queue = queueOf(params, context);
     const { signal } = context;
-    return { prefix: queue.prefix, counts: await queue.getCounts({ signal }), settings: await queue.getSettings({ signal }) };
+    const prefix = params.text("namespace") + queue.prefix;
+    return { prefix, counts: await queue.getCounts({ signal }), settings: await queue.getSettings({ signal }) };
   },
 
   activity: (params, context) => queueOf(params, context).getActivity({ signal: context.signal }),

@@ -2,7 +2,17 @@
 import { useLayoutEffect } from "preact/hooks";
 import { WINDOWS_MS } from "../../../dashboard/ui/cluster/chart.tsx";
 import { DialogButton } from "../../../dashboard/ui/components/controls.tsx";
-import { Empty, Header, Loaded, RelativeTime, Tabs, Tile, Num, TableCard } from "../../../dashboard/ui/components/layout.tsx";
+import {
+  Empty,
+  Header,
+  Loaded,
+  Notice,
+  RelativeTime,
+  Tabs,
+  Tile,
+  Num,
+  TableCard,
+} from "../../../dashboard/ui/components/layout.tsx";
 import { textToKey } from "../../../dashboard/ui/formats/bytes.ts";
 import { formatCount, plural } from "../../../dashboard/ui/formats/units.ts";
 import { POLL_MS } from "../../../dashboard/ui/limits.ts";
@@ -140,6 +150,9 @@ function QueuePage({ queue }: { queue: QueueName }) {
                 </>
               )}
             </Header>
+            {counts.workers === 0 && STATES.every((state) => counts[state] === 0) && (
+              <Notice tone="info">There are no jobs and no workers under this name. Check its spelling and its namespace.</Notice>
+            )}
             <ActivityCharts queue={queue} last={last} />
             <div class="row">
               <Tabs

@@ -69,12 +69,18 @@ export function Jobs({ queue, counts, canWrite }: QueueProps) {
       </div>
       <Loaded query={query}>
         {({ jobs, exact, examined, cursor: next }) => {
-          const rows = exact ? [exact, ...jobs.filter(({ id }) => id !== exact.id)] : jobs;
+          const isElsewhere = exact && state !== undefined && exact.state !== state;
+          const rows = exact && !isElsewhere ? [exact, ...jobs.filter(({ id }) => id !== exact.id)] : jobs;
           const empty = (
             <Empty icon="queue" title={`No ${isFiltered ? "matching " : ""}${state ?? ""} jobs${next ? " so far" : ""}`} />
           );
           return (
             <>
+              {isElsewhere && (
+                <Footnote>
+                  The job with this ID is <a href={linkToQueue(queue, { job: exact.id })}>{exact.state}</a>.
+                </Footnote>
+              )}
               <Table label="Jobs" columns={["Job", "State", "Group", "#Attempts", "#Duration", "Time"]} empty={empty}>
                 {rows.map((job) => (
                   <JobRow key={job.id} queue={queue} job={job} />

@@ -1,7 +1,15 @@
 /** The actions on jobs, and the dialogs that change limits and pause groups. */
 import { useState } from "preact/hooks";
 import type { JobRateLimit, JobState } from "../api.ts";
-import { ActionButton, Dialog, DialogButton, bindText, Editor, Field } from "../../../dashboard/ui/components/controls.tsx";
+import {
+  ActionButton,
+  Dialog,
+  DialogButton,
+  bindText,
+  Editor,
+  Field,
+  useDraft,
+} from "../../../dashboard/ui/components/controls.tsx";
 import { Button, Footnote, Loaded, Notice, Table } from "../../../dashboard/ui/components/layout.tsx";
 import { formatCount, plural } from "../../../dashboard/ui/formats/units.ts";
 import { fromBase64, toBase64 } from "../../../dashboard/ui/formats/bytes.ts";
@@ -60,7 +68,7 @@ export function JobButtons({ queue, job }: JobProps) {
 /** The text is stored as it is typed. */
 function EditPayloadDialog({ queue, job: { id, fingerprint, values } }: JobProps) {
   const original = decodeText(fromBase64(values!.data))!;
-  const [text, setText] = useState(original);
+  const [text, setText] = useDraft("payload", original);
   const isJson = bestEffort(() => JSON.parse(text)) !== undefined;
   const retry = async () => {
     await call("changeJob", { ...queue, id, action: "retry", fingerprint, data: toBase64(encodeText(text.trim())) });

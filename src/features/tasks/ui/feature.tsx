@@ -58,6 +58,33 @@ function FailingSchedules() {
   );
 }
 
+/** A healthy singleton is only a lock. */
+function FailingSingletons({ prefix }: { prefix: string }) {
+  const failing = useCall("locks", { prefix }, POLL_MS).data?.locks.filter(({ lastFailure }) => lastFailure) ?? [];
+  if (failing.length === 0) return null;
+  return (
+    <Card title="Singletons that have failed recently">
+      <Table label="Singletons" columns={["Name", "Status", "#Failures", "Last failure", "Error"]}>
+        {failing.map(({ name, failures, lastFailure }) => (
+          <tr key={name}>
+            <th scope="row">
+              <code>{name}</code>
+            </th>
+            <td>
+              <Badge tone={RUN_TONES[lastFailure!.outcome]}>{lastFailure!.outcome === "lost" ? "moved" : "failing"}</Badge>
+            </td>
+            <Num label="Failures">{formatCount(failures)}</Num>
+            <td data-label="Last failure">
+              <RelativeTime time={lastFailure!.startedAt} />
+            </td>
+            <td class="wide">{describeStoredError(lastFailure!.error)}</td>
+          </tr>
+        ))}
+      </Table>
+    </Card>
+  );
+}
+
 function SchedulesScreen() {
   const { name, prefix = "" } = route.use().params;
   const query = useCall("schedules", { prefix: name ?? prefix }, POLL_MS);
@@ -77,6 +104,7 @@ function SchedulesScreen() {
           <SearchBox param="prefix" label="Filter by prefix" />
         )}
       </Header>
+      {name === undefined && <FailingSingletons prefix={prefix} />}
       <Card
         title={selected && [<code>{name}</code>, " ", <Status schedule={selected} />]}
         actions={selected && <Actions schedule={selected} />}

@@ -5,7 +5,7 @@ import type { ExportOptions, ImportOptions, ImportResult, SourceKeyValue } from 
 import { checkChoice, checkFlag, checkOptions } from "../../../client/validation.ts";
 import { ByteWriter, equalBytes, mapKey } from "../../../core/bytes.ts";
 import { KEY_BYTES_MAX } from "../../../core/limits.ts";
-import { invalidArgument } from "../../../errors.ts";
+import { EngineError, invalidArgument } from "../../../errors.ts";
 import { decodeText, decodeTypedText, encodeText } from "../../../host/text.ts";
 import type { Scope } from "../../../client/scope/scope.ts";
 import { findSkipReason, writeGuarded, type GuardedWrite } from "./guarded-writes.ts";
@@ -45,7 +45,8 @@ export async function importLines(scope: Scope, chunks: Chunks, options: ImportO
   if (!(Symbol.asyncIterator in Object(chunks) || Symbol.iterator in Object(chunks)))
     throw invalidArgument("lines", "must be a string, or a stream or an iterable of strings or bytes");
   const result = { created: 0, updated: 0, unchanged: 0, conflicts: 0, skipped: 0 };
-  for await (const batch of readBatches(typeof chunks === "string" || chunks instanceof Uint8Array ? [chunks] : chunks)) {
+  const batches = readBatches(typeof chunks === "string" || chunks instanceof Uint8Array ? [chunks] : chunks);
+  for await (const batch of withImportedCount(batches, () => (dryRun === true ? 0 : result.created + result.updated))) {
     const existing = await Promise.all(batch.map(({ key }) => scope.client.get(key, call)));
     const writes: GuardedWrite[] = [];
     for (const [at, kv] of batch.entries()) {
@@ -60,6 +61,16 @@ export async function importLines(scope: Scope, chunks: Chunks, options: ImportO
       result[conflicts.includes(write) ? "conflicts" : write.modRevision === 0 ? "created" : "updated"]++;
   }
   return result;
+}
+
+/** Adds to the error of an invalid line how many keys have been written before it. */
+async function* withImportedCount<T>(batches: AsyncIterable<T>, count: () => number): AsyncGenerator<T> {
+  try {
+    yield* batches;
+  } catch (error) {
+    if (count() === 0 || !EngineError.is(error, "INVALID_ARGUMENT")) throw error;
+    throw invalidArgument("lines", `${error.details.reason}; ${count()} of the earlier lines have been imported`);
+  }
 }
 
 /** Yields batches that fit in a transaction, which may write each key only once. */
@@ -151,7 +162,7 @@ function hasFewElements(line: Uint8Array): boolean {
 }
 
 function lineError(number: number, reason: string): Error {
-  return invalidArgument("lines", `line ${number} ${reason}${number > 1 ? "; earlier lines may have been imported" : ""}`);
+  return invalidArgument("lines", `line ${number} ${reason}`);
 }
 
 function encodeField(bytes: Uint8Array): unknown {
