@@ -13,6 +13,7 @@ export function systemErrorCode(error: unknown): string | undefined {
   if (typeof code !== "string") return undefined;
   if (!/^unknown/i.test(code)) return code;
   // libuv has no name for some errors, such as EDQUOT and ESTALE. An import would also reach the dashboard's page.
+  // oxlint-disable-next-line no-restricted-globals -- only constants are read
   const { constants } = process.getBuiltinModule("node:os");
   return Object.entries(constants.errno).find(([, number]) => -number === errno)?.[0] ?? code;
 }

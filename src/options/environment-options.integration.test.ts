@@ -245,6 +245,8 @@ test("an unknown variable is rejected with the nearest name, by Engine.open and 
   for (const [name, advice] of [
     ["D_ENGINE_DATADIR", "did you mean D_ENGINE_DATA_DIR?"],
     ["D_ENGINE_BOOTSRAP", "did you mean D_ENGINE_BOOTSTRAP?"],
+    ["D_ENGINE_JOINKEY", "did you mean D_ENGINE_PEER_JOIN_KEY?"],
+    ["D_ENGINE_PEER_JOIN", "did you mean D_ENGINE_JOIN?"],
     ["D_ENGINE_JION", "did you mean D_ENGINE_JOIN?"],
     ["D_ENGINE_DISCOVERY_URL", "did you mean D_ENGINE_DISCOVERY?"],
     ["D_ENGINE_JOIN_KEY", "did you mean D_ENGINE_PEER_JOIN_KEY?"],

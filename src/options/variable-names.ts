@@ -35,6 +35,8 @@ function findNearest(variable: string): string {
   const nearest =
     names.find((name) => name === input) ??
     names.find((name) => name.endsWith(`-${input}`)) ??
+    names.find((name) => name.replaceAll("-", "").endsWith(input) && input.length > 4) ??
+    names.find((name) => input.endsWith(`-${name}`)) ??
     names.find((name) => name.startsWith(`${input}-`)) ??
     closestMatch(input, names, 1) ??
     names.findLast((name) => input.startsWith(`${name}-`)) ??

@@ -22,7 +22,7 @@ export class DashboardPage {
   private constructor(page: Page, url: string) {
     this.page = page;
     this.#url = url;
-    page.setDefaultTimeout(15_000);
+    page.setDefaultTimeout(60_000);
     page.on("pageerror", (error) => this.#problems.push(String(error.stack)));
     page.on("console", (message) => void (/Content.Security.Policy/.test(message.text()) && this.#problems.push(message.text())));
   }

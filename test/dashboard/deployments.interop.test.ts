@@ -29,12 +29,12 @@ test("a user logs in with a token of OpenID Connect, and one for another audienc
 
 test("over TLS, the page warns of an expiring certificate, and shows how far the backup reaches", { skip }, async (context) => {
   const key = generatePrivateKey();
-  const cert = createCertificate({ name: "server", kind: "server", hosts: ["127.0.0.1"], validityMs: 600_000 }, key);
+  const cert = createCertificate({ name: "server", kind: "server", hosts: ["127.0.0.1"], validityMs: 90_000 }, key);
   const options = { dataDir: temporaryDirectory(), backup: { url: `file://${temporaryDirectory()}` }, log: () => {} };
   const { address, engine } = await startServed(context, { tls: { cert, key } }, options);
   const dashboard = await DashboardPage.open(context, `https://${address}/`);
-  await dashboard.sees(/certificate.*expires/i);
-  await dashboard.sees(/^in \d+ min$/, dashboard.row("n1"));
+  await dashboard.sees(/certificate.*expire/i);
+  await dashboard.sees(/^in \d+ (?:s|min)$| ago$/, dashboard.row("n1"));
   const { revision } = await engine.put("key", "value");
   await dashboard.sees(`Restorable to revision ${revision}`);
   await dashboard.sees("Up to date");

@@ -26,7 +26,7 @@ test("a double click acts once, and never on another row", { skip }, async (cont
   await dashboard.button("Delete").first().click({ trial: true });
   await dashboard.page.evaluate("[...document.querySelectorAll('td button')].reverse().forEach((button) => button.click())");
   await until(async () => (await cache.get("c")) === undefined);
-  await dashboard.button("Delete").click({ trial: true });
+  await dashboard.button("Delete").first().click({ trial: true });
   assert.deepEqual(await cache.getMany(["a", "b", "c"]), [undefined, "b", undefined]);
 });
 

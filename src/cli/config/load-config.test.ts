@@ -79,6 +79,11 @@ test("repeated --bootstrap and --join flags add up", () => {
   assert.deepEqual(node([...own, "--join=d:1"]).engine.join, ["d:1"]);
 });
 
+test("flags that would start an empty store by mistake are rejected", () => {
+  assertRejected(["--config=d-engine.yaml"], /use --config-file/);
+  assertRejected(["--data-dir", ""], /--data-dir is empty/);
+});
+
 test("auto-compaction-mode needs no retention, as in etcd", () => {
   assert.equal(node(["--auto-compaction-mode", "revision"]).engine.history, undefined);
 });

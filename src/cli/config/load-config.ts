@@ -31,8 +31,8 @@ export interface NoticedConfig {
 }
 
 /**
- * Throws SettingError or ExitError (usage), naming the source of the invalid value. In every source, an empty value
- * counts as unset.
+ * Throws SettingError or ExitError (usage), naming the source of the invalid value. An empty value counts as unset,
+ * except after --data-dir.
  */
 export function loadConfig(line: CommandLine, environment: ProcessIo["environment"]): NoticedConfig {
   const config = new Map<string, ConfigEntry>();
@@ -69,6 +69,9 @@ export function loadConfig(line: CommandLine, environment: ProcessIo["environmen
       if (text !== "") set(config, name, parseSettingValue(setting, text, `--${name}`), "flag");
     }
   }
+  // Either mistake would start an empty store. etcd accepts --config as a relic, and ignores it.
+  if (line.has("config")) throw usageError("--config has no effect; use --config-file");
+  if (line.text("data-dir") === "") throw usageError("--data-dir is empty; is a shell variable unset?");
   // The default retention is a duration, which this mode cannot read.
   if (
     config.get("auto-compaction-mode")?.value === "revision" &&

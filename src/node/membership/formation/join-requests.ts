@@ -182,7 +182,8 @@ export class JoinRequests implements PolledComponent {
       return `member ${irreplaceable.name} already exists, and only one of the two listens; choose another name`;
     if (conflicting !== undefined) {
       const replace = spellerOf(this.#context.options)("ifWiped", "replace");
-      const advice = conflicting.name === record.name ? `; if its disk is lost, set ${replace}` : "";
+      const advice =
+        conflicting.name === record.name ? `; if its disk is lost, set ${replace}, and otherwise choose another name` : "";
       return `member ${conflicting.name} already exists at ${conflicting.peerAddress || "no address"}${advice}`;
     }
     return unstarted === undefined && members.length >= MEMBERS_MAX ? `too many members (limit ${MEMBERS_MAX})` : undefined;
