@@ -48,7 +48,7 @@ test("reads of a copy count as hits, and keep its entry from being evicted", asy
   const [cache, copies] = [engine.cache("c"), (await cluster.connect()).cache("c")];
   await Promise.all([cache.set("read", 1), cache.set("unread", 1)]);
   for (let at = 0; at < 200; at++) {
-    await cache.set(String(at), "x".repeat(1_000));
+    await cache.set(String(at), "x".repeat(5_000));
     assert.equal(await copies.get("read"), 1);
     await cluster.clock.advance(50);
   }
