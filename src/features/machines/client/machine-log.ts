@@ -87,7 +87,7 @@ export class MachineLog {
   readonly #prefix: Uint8Array;
   readonly #recordKey: Uint8Array;
   /** The read that the queries without options share, until it is sent. */
-  #nextHead: Promise<LogHead> | undefined;
+  #nextHead: Promise<Head> | undefined;
   readonly #reader = new ByteReader();
   #sequence = 0;
   /** The cluster's time minus the monotonic clock. A process with a wrong clock must not move the machine's time for good. */
@@ -186,16 +186,19 @@ export class MachineLog {
   /** Returns the revision of the last entry, as recent as the options require. */
   readHead(format: MachineFormat, options: ReadOptions): Promise<Head> {
     if (format === 1) return this.client.get(this.keys.head, options).then(headOfKey);
+    const { consistency, maxStalenessMs, signal, timeoutMs } = options;
+    if ((consistency ?? maxStalenessMs ?? signal ?? timeoutMs) !== undefined) return this.#readHeadNow(options);
+    return (this.#nextHead ??= Promise.resolve().then(() => {
+      this.#nextHead = undefined;
+      return this.#readHeadNow({});
+    }));
+  }
+
+  #readHeadNow(options: ReadOptions): Promise<Head> {
     const { consistency, maxStalenessMs } = this.#calls.context.checkRead(options, READ_OPTIONS);
     const { signal, timeoutMs } = options;
     const peeked = maxStalenessMs === undefined ? this.#peekHead(consistency, options) : undefined;
-    if (peeked !== undefined) return peeked;
-    const read = { consistency, freshness: { maxStalenessMs }, signal, timeoutMs };
-    if ((options.consistency ?? maxStalenessMs ?? signal ?? timeoutMs) !== undefined) return this.#lookUpHead(read);
-    return (this.#nextHead ??= Promise.resolve().then(() => {
-      this.#nextHead = undefined;
-      return this.#lookUpHead(read);
-    }));
+    return peeked ?? this.#lookUpHead({ consistency, freshness: { maxStalenessMs }, signal, timeoutMs });
   }
 
   /** Returns undefined unless shared memory has the log's record, and may be read. */
