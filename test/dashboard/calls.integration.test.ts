@@ -122,8 +122,6 @@ const READ_ONLY = { authorize: (): DashboardGrant => ({ user: "viewer", access: 
  *
  * Its calls are authorized and audited as that user, other sites cannot make them, and stored data is never
  * rendered as markup.
- *
- * Exceptions: without `authorize`, everyone who reaches a mounted dashboard can read all keys.
  */
 test("no call reveals or changes what its user may not access", async (context) => {
   const { address, engine } = await startWithUsers(context);
