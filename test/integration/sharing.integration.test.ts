@@ -160,11 +160,10 @@ test("a version with another protocol cannot attach, and fails the engines that 
   const host = await open(t, dataDir);
   const message = /process \d+ runs the node with d-engine \S+, which cannot share a data directory with 99\.0\.0/;
   await assert.rejects(open(t, dataDir, {}, newer), { code: "INCOMPATIBLE", message });
-  // An upgrade has replaced this engine's files, so it cannot take over.
+  // This engine's thread crashes, so it keeps trying to take over.
   const workerUrl = path.join(newDirectory(), "worker.mjs");
-  writeFileSync(workerUrl, "");
-  const stranded = await open(t, dataDir, { workerUrl });
-  rmSync(workerUrl);
+  writeFileSync(workerUrl, 'throw new Error("crashed");');
+  const stranded = await open(t, dataDir, { workerUrl, log: () => {} });
   await host.close();
   await open(t, dataDir, {}, newer);
   await assert.rejects(stranded.put("k", ""), { code: "UNAVAILABLE", message: /d-engine 99\.0\.0, which cannot share/ });
