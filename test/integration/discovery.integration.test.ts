@@ -346,7 +346,7 @@ test("replicas in two regions on Tigris are reported by a process warning, the s
   const [port] = await freePorts(1);
   const options: EngineOptions = {
     dataDir: temporaryDirectory(),
-    discovery: "s3://bucket?endpoint=http://t3.storage.dev",
+    discovery: "s3://bucket?endpoint=http://t3.storage.dev&pathStyle=true",
     peer: { listen: `127.0.0.1:${port}`, joinKey },
   };
   const script = `const { Engine } = await import("d-engine");
