@@ -8,7 +8,6 @@ import fs, {
   mkdirSync,
   mkdtempSync,
   renameSync,
-  rmSync,
   statSync,
   symlinkSync,
   writeFileSync,
