@@ -19,8 +19,10 @@ import {
 import { root } from "../prepare.ts";
 import { startScript } from "./start-script.ts";
 
+/** Few processes load these, and those then wait for a network, so a code cache is not worth its size. */
+const UNCACHED_PACKAGES = ["pg", "@aws-sdk/credential-provider-node"];
 /** The file cannot load packages from disk, so it includes the optional ones that the CLI can use. */
-const PACKAGES = [...Object.keys(manifest.dependencies), ...BUNDLED_PACKAGES, "pg", "@aws-sdk/credential-provider-node"];
+const PACKAGES = [...Object.keys(manifest.dependencies), ...BUNDLED_PACKAGES, ...UNCACHED_PACKAGES];
 /** The loader fails to find these, which their callers expect. */
 const OMITTED_PACKAGES = ["postgres", "pg-native", "@opentelemetry/api", "bufferutil", "utf-8-validate"];
 /** For those packages. Our own code keeps its names and lines, for stack traces. */
@@ -74,6 +76,7 @@ function writeExecutable(file: string, chunks: readonly OutputChunk[], directory
   add("loader", readFileSync(here("loader.cjs")));
   for (const { fileName, code } of chunks) {
     add(fileName, code);
+    if (UNCACHED_PACKAGES.includes(fileName)) continue;
     const parameters = ["exports", "require", "module", "__filename", "__dirname"];
     // oxlint-disable-next-line typescript/no-deprecated -- its replacement exists only for scripts
     add(`${fileName}.cache`, compileFunction(code, parameters, { produceCachedData: true }).cachedData!);

@@ -2,8 +2,9 @@
 // It finds built-in modules and embedded chunks, and never reads a file.
 "use strict";
 (() => {
-  const { getAsset, getRawAsset } = process.getBuiltinModule("node:sea");
+  const { getAsset, getAssetKeys, getRawAsset } = process.getBuiltinModule("node:sea");
   const { compileFunction } = process.getBuiltinModule("node:vm");
+  const assets = new Set(getAssetKeys());
   const modules = new Map();
   return function load(id) {
     const name = id.replace(/^\.\//, "");
@@ -11,7 +12,7 @@
     if (loaded !== undefined) return loaded;
     const run = compileFunction(getAsset(name, "utf8"), ["exports", "require", "module", "__filename", "__dirname"], {
       filename: `d-engine:${name}`,
-      cachedData: new Uint8Array(getRawAsset(`${name}.cache`)),
+      cachedData: assets.has(`${name}.cache`) ? new Uint8Array(getRawAsset(`${name}.cache`)) : undefined,
     });
     const module = { exports: {} };
     modules.set(name, module);
