@@ -6,11 +6,13 @@ import type { LeaderInfo } from "../../../client/cluster.ts";
 import type { StatusTracker } from "../../../client/cluster/status-tracker.ts";
 import type { KeyValue, Revision } from "../../../client/kv.ts";
 import { OUTAGE_RETRY_DELAY_MS } from "../../../client/limits.ts";
-import { closedError } from "../../../client/scope/feature-errors.ts";
+import { closedError, isOutage } from "../../../client/scope/feature-errors.ts";
 import type { Scope } from "../../../client/scope/scope.ts";
 import { warnApplication } from "../../../client/settings.ts";
 import { describeStoredError } from "../../../client/stored-error.ts";
+import { FailureLog } from "../../../client/supervision/failure-log.ts";
 import type { WatchBatch } from "../../../client/watch.ts";
+import { EngineError, messageOf } from "../../../errors.ts";
 import { Cancellation } from "../../../host/async/cancellation.ts";
 import { nextBackoff } from "../../../host/time/backoff.ts";
 import { isCandidate, readHolder } from "../../locks/client/lock-keys.ts";
@@ -28,6 +30,7 @@ export class LeaderTakeover {
   /** Whether this member could not do the work when it last led, which is then why it has lost the leadership. */
   #hasFailed = false;
   #lastTakeover: string | undefined;
+  #failureLog: FailureLog | undefined;
 
   constructor(scope: Scope, status: StatusTracker, name: string) {
     this.#scope = scope;
@@ -63,11 +66,22 @@ export class LeaderTakeover {
         await until.sleep(this.#scope.host.clock, this.#rank(leader) * TAKEOVER.turnMs);
         if (!until.isCancelled() && this.#mayTakeOver()) await this.#takeOver(leader, problem);
         else await until.sleep(this.#scope.host.clock, TAKEOVER.absenceMs);
-      } catch {
-        // An outage, or this member cannot lead yet. The leader's own task reports whatever persists.
+      } catch (error) {
+        if (!until.isCancelled() && !isOutage(error) && !EngineError.is(error, "CLOSED")) this.#reportFailure(leader, error);
         await until.sleep(this.#scope.host.clock, OUTAGE_RETRY_DELAY_MS + TAKEOVER.absenceMs);
       }
     }
+  }
+
+  #reportFailure(leader: LeaderInfo, error: unknown): void {
+    const { clock, log } = this.#scope.host;
+    /**
+     * @message cannot be taken over from
+     * The leader may not run the function of `whileLeader`, and this member cannot take the leadership, for example because it
+     * has not caught up. It keeps trying.
+     */
+    const event = `cannot be taken over from ${leader.name}: ${messageOf(error)}`;
+    (this.#failureLog ??= new FailureLog(clock, log)).warn(event, { kind: "singleton", name: this.#name });
   }
 
   /** Resolves with what is wrong, or with undefined once it is time to look again. */

@@ -4,6 +4,8 @@ import { buildSimulator, type Edit } from "../../../../test/simulation/mutants/m
 import { unlessShort } from "../../../../test/support/depth.ts";
 import { Replicas } from "../../../client/test/replicas.ts";
 import { whenAborted } from "../../../client/test/wait-helpers.ts";
+import { scopeOf } from "../../../client/scope/scope.ts";
+import { EngineError } from "../../../errors.ts";
 import { SCENARIO_NAMES, simulate } from "../test/leader-task-scenarios.ts";
 
 for (const name of SCENARIO_NAMES) test(name, (context) => simulate(context, name));
@@ -40,6 +42,20 @@ test("a function that ignores its signal is reported, and runs again when its me
   await sim.advance(2_000);
   assert.match(String(errors), /^TimeoutError: the function of hangs still runs 5000 ms after its signal aborted/);
   assert.ok(tokens.length === 2 && tokens[1]! > tokens[0]!);
+});
+
+test("a takeover that the leader rejects is reported, and tried again", async (context) => {
+  const sim = await Replicas.open(context);
+  const [follower] = sim.engines;
+  const reason = "it has not caught up";
+  const reject = () => Promise.reject(new EngineError("REJECTED", reason, { reason }));
+  context.mock.method(follower.cluster, "moveLeader", reject, { times: 1 });
+  const warnings: string[] = [];
+  Object.assign(scopeOf(follower).host, { log: ({ message }: { message: string }) => warnings.push(message) });
+  const work = follower.whileLeader("job", () => {});
+  await sim.advance(30_000);
+  assert.match(warnings[0]!, /job cannot be taken over from n3: it has not caught up/);
+  assert.equal(work.state, "running");
 });
 
 test("during a deployment that replaces a singleton, the leader waits for it as for any holder", async (context) => {
