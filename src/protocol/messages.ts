@@ -360,11 +360,11 @@ export interface NodeStatus {
   /** The peers that have stopped accepting connections, which suggests that their processes have exited. */
   readonly downPeers?: readonly string[];
   /** On a leader, the peers that it has not heard from for an election timeout. Unlike `members.alive`, without hysteresis. */
-  readonly silentPeers?: readonly string[];
+  readonly silentPeers?: readonly string[] | undefined;
   /** Set while the leadership stays away from this member, because it has been moved from here on request. */
-  readonly isExcluded?: true;
-  /** Absent in 1.0.0-rc.5 and etcd. */
-  readonly electionTimeoutMs?: number;
+  readonly isExcluded?: true | undefined;
+  /** Absent for a remote client. */
+  readonly electionTimeoutMs?: number | undefined;
   /** Whether auth is enabled, as far as this member has applied the log. Not used for authorization. */
   readonly isAuthEnabled?: boolean;
   /** Present if the node was opened with a ledger. */

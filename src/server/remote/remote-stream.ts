@@ -496,7 +496,9 @@ function notServing(): EngineError {
 }
 
 function publicStatus(status: NodeStatus): NodeStatus {
-  return { ...status, caughtUpRevision: undefined, members: publicMembers(status.members) };
+  // Only whileLeader() needs these, which a remote client lacks.
+  const ofMember = { silentPeers: undefined, isExcluded: undefined, electionTimeoutMs: undefined };
+  return { ...status, ...ofMember, caughtUpRevision: undefined, members: publicMembers(status.members) };
 }
 
 /** Strips the incarnations, which members use to identify each other. */
