@@ -313,3 +313,42 @@ test("a wiped node rejoins as a new member, and inspect() shows that it has caug
   assert.deepEqual([ahead.role, rejoined.role], ["leader", "follower"]);
   assert.deepEqual([rejoined.commitIndex, rejoined.logTerms.at(-1)], [ahead.lastIndex, ahead.term]);
 });
+
+test("added members take over from removed ones, with the data and the clients", async () => {
+  await using cluster = await createTestCluster({ seed: 1, engine: { ifWiped: "replace" } });
+  const client = await cluster.connect();
+  await client.put("k", "v");
+  const listRoles = async (): Promise<string[]> => {
+    await cluster.clock.advance(1_000);
+    return (await client.listMembers()).members.map(({ name, role }) => `${name} ${role}`).toSorted();
+  };
+  assert.equal((await cluster.addMember({ role: "learner" })).name, "n4");
+  await Promise.all([cluster.addMember(), cluster.addMember()]);
+  assert.deepEqual(await listRoles(), ["n1 voter", "n2 voter", "n3 voter", "n4 learner", "n5 voter", "n6 voter"]);
+
+  await cluster.crash("n2");
+  await cluster.removeMember("n2");
+  await (await cluster.leader()).cluster.moveLeader(cluster.engine("n3").memberId);
+  await cluster.removeMember("n3");
+  // The rest of its bootstrap list is gone.
+  await cluster.wipe("n1");
+  await (await cluster.restart("n1")).waitReady({ timeoutMs: 30_000 });
+  assert.deepEqual(await listRoles(), ["n1 voter", "n4 learner", "n5 voter", "n6 voter"]);
+  assert.deepEqual(
+    cluster.engines.map(({ name }) => name),
+    ["n1", "n4", "n5", "n6"],
+  );
+  assert.equal((await cluster.engine("n6").get("k"))?.text(), "v");
+});
+
+test("a single member can grow, and the only voter is not removed", async () => {
+  await using cluster = await createTestCluster({ seed: 1, nodes: 1 });
+  await cluster.addMember();
+  await assert.rejects(cluster.removeMember("n1"), { code: "REJECTED" });
+  await assert.rejects(cluster.removeMember("n3"), { code: "INVALID_ARGUMENT" });
+  await assert.rejects(cluster.addMember({ role: "witness" as never }), { code: "INVALID_ARGUMENT" });
+  await cluster.removeMember("n2");
+  await (await cluster.restart("n1")).put("k", "v");
+  await cluster.crash("n1");
+  await assert.rejects(cluster.addMember(), { code: "TIMEOUT" });
+});

@@ -20,7 +20,7 @@ import { TimeDriver } from "./simulated/time-driver.ts";
 import { preloadInspection } from "../engine/feature-metrics.ts";
 
 const TEST_CLUSTER_LOG_TERMS_MAX = 64;
-/** Their names have one digit. */
+/** The most nodes that a cluster starts with. */
 const TEST_CLUSTER_NODES_MAX = 9;
 /** leader() and settle() time out after this long, or after this many election timeouts if that is longer. */
 const TEST_CLUSTER_WAIT_MS_MIN = 120_000;
@@ -88,7 +88,7 @@ export interface TestCluster extends AsyncDisposable {
   readonly traceHash: number;
   /** Returns a node's Raft state without affecting the run, or undefined while it is down or has no log. */
   inspect(name: string): TestNodeState | undefined;
-  /** The running engines, sorted by name. */
+  /** The running engines, in the order n1, n2 and so on. */
   readonly engines: readonly Engine[];
   /** Returns the engine with this name. Throws if it is down. */
   engine(name: string): Engine;
@@ -121,6 +121,21 @@ export interface TestCluster extends AsyncDisposable {
   wipe(name: string): Promise<void>;
   /** Opens a new engine on the machine's disk. Resolves when it is open, without waiting for a quorum. */
   restart(name: string): Promise<Engine>;
+  /**
+   * Starts a member on a new machine, under the next unused name, and resolves once it serves. It joins as a learner, and is
+   * promoted if that makes three or five voters, unless its `role` is "learner". Rejects with TIMEOUT after two minutes, for
+   * example without a majority.
+   *
+   * @example
+   * const n4 = await cluster.addMember();
+   * await cluster.removeMember("n1");
+   */
+  addMember(options?: Pick<EngineOptions, "role">): Promise<Engine>;
+  /**
+   * Removes a member, running or down, and then cuts its power. Rejects like `Cluster.remove`, and then leaves it running.
+   * To test a graceful departure, call `close({ leave: true })` on its engine instead.
+   */
+  removeMember(name: string): Promise<void>;
   /** Pauses the member, as SIGSTOP, a debugger or a long GC pause would. Its messages are queued. */
   pause(name: string): void;
   resume(name: string): void;
@@ -143,6 +158,7 @@ const TERMINAL_STATES: ReadonlySet<string> = new Set(["failed", "closed", "remov
 const SLOW_DISK = { minMs: 50, maxMs: 200 };
 
 const OPTION_NAMES: ReadonlySet<string> = new Set(["nodes", "seed", "time", "engine", "onMessage"]);
+const MEMBER_OPTION_NAMES: ReadonlySet<string> = new Set(["role"]);
 const LINK_FAULT_NAMES: ReadonlySet<string> = new Set(["lossRate", "delayMs", "duplicateRate"]);
 /** Engine options that the cluster sets itself. */
 const RESERVED_ENGINE_OPTIONS = ["dataDir", "name", "bootstrap", "peer", "thread", "workerUrl"];
@@ -235,7 +251,7 @@ class VirtualCluster implements TestCluster {
   }
 
   async connect(options: Omit<ConnectOptions, "endpoints"> = {}): Promise<RemoteClient> {
-    if (this.#closing !== undefined) throw new EngineError("CLOSED", "the cluster is closed", {});
+    this.#checkOpen();
     const { engine: client } = createDrivenEngine(await this.#driver.wait(this.#simClients.connect(options)), this.#driver);
     this.#clients.push(client);
     return client;
@@ -326,6 +342,30 @@ class VirtualCluster implements TestCluster {
     return this.engine(name);
   }
 
+  async addMember(options: Pick<EngineOptions, "role"> = {}): Promise<Engine> {
+    checkOptions(options, MEMBER_OPTION_NAMES, "options");
+    const { role = "voter" } = options;
+    checkChoice(role, "role", ["voter", "learner"]);
+    this.#checkOpen();
+    const engine = await this.restart(this.#cluster.add({ role }).name);
+    await engine.waitReady({ timeoutMs: this.#maxWaitMs });
+    return engine;
+  }
+
+  async removeMember(name: string): Promise<void> {
+    this.#cluster.node(name);
+    this.#checkOpen();
+    const leader = await this.leader();
+    const { members } = await leader.listMembers();
+    // A wiped member shares its name with its replacement for a while.
+    for (const { id } of members.filter((member) => member.name === name))
+      await leader.cluster.remove(id).catch((error: unknown) => {
+        // A leader that removes itself may learn of that before the call returns.
+        if (id !== leader.memberId || leader.state.kind !== "removed") throw error;
+      });
+    await this.crash(name);
+  }
+
   pause(name: string): void {
     this.#cluster.pause(this.#cluster.node(name));
   }
@@ -375,6 +415,10 @@ class VirtualCluster implements TestCluster {
     await Promise.all(this.engines.map((engine) => engine.close()));
     for (const node of this.#cluster.nodes) this.#cluster.kill(node);
     this.#driver.close();
+  }
+
+  #checkOpen(): void {
+    if (this.#closing !== undefined) throw new EngineError("CLOSED", "the cluster is closed", {});
   }
 
   /** Returns the name of a client or a node. Throws if it is neither. */

@@ -52,6 +52,10 @@ export class SimCluster<E = Engine> {
   /** Called within the process when a node is open. */
   onOpened: ((node: this["nodes"][number], engine: E) => void) | undefined;
   readonly #options: SimClusterOptions;
+  readonly #nodes: SimNode<E>[] = [];
+  readonly #clocks: SimRandom;
+  /** The nodes that join instead of bootstrapping, with their own options. */
+  readonly #joiners = new Map<SimNode<E>, Partial<EngineOptions>>();
   protected bootstrap: Readonly<Record<string, string>>;
 
   constructor(options: SimClusterOptions, Network: typeof SimNetwork = SimNetwork) {
@@ -60,17 +64,31 @@ export class SimCluster<E = Engine> {
     this.network = new Network({ scheduler: this.scheduler, random: this.random.split("network") });
     const names = Array.from({ length: options.nodes }, (_, i) => `n${i + 1}`);
     this.bootstrap = Object.fromEntries(names.map((name) => [name, addressOf(name)]));
-    const clocks = this.random.split("clocks");
-    this.nodes = names.map((name) => ({
+    this.#clocks = this.random.split("clocks");
+    this.nodes = this.#nodes;
+    for (const name of names) this.#createNode(name);
+  }
+
+  /** Adds a machine, whose node joins the others when it is started. */
+  add(options: Partial<EngineOptions>): SimNode<E> {
+    const node = this.#createNode(`n${this.nodes.length + 1}`);
+    this.#joiners.set(node, options);
+    return node;
+  }
+
+  #createNode(name: string): SimNode<E> {
+    const node: SimNode<E> = {
       name,
-      ...this.createHardware(name, clocks, options),
+      ...this.createHardware(name, this.#clocks, this.#options),
       boot: 0,
       powerLosses: 0,
       process: undefined,
       engine: undefined,
       openError: undefined,
       inspect: undefined,
-    }));
+    };
+    this.#nodes.push(node);
+    return node;
   }
 
   node(name: string): this["nodes"][number] {
@@ -129,6 +147,8 @@ export class SimCluster<E = Engine> {
     if (node.process !== undefined) throw new Error("cannot wipe the disk of a running machine");
     this.scheduler.note(`${node.name} gets an empty disk`);
     node.disk.wipe();
+    // The other members of its bootstrap list may all be gone.
+    if (this.#joiners.size > 0) this.#joiners.getOrInsert(node, {});
   }
 
   pause(node: SimNode<E>): void {
@@ -184,13 +204,20 @@ export class SimCluster<E = Engine> {
     };
   }
 
-  protected engineOptions({ name }: SimNode<E>): EngineOptions {
-    return {
+  protected engineOptions(node: SimNode<E>): EngineOptions {
+    const { name } = node;
+    const options: EngineOptions = {
       ...this.#options.engine,
       dataDir: `/simulated/${name}`,
       name,
       thread: "inline",
       peer: { listen: addressOf(name), insecure: true },
+    };
+    const ownOptions = this.#joiners.get(node);
+    if (ownOptions !== undefined)
+      return { ...options, ...ownOptions, join: this.nodes.flatMap((other) => (other === node ? [] : [addressOf(other.name)])) };
+    return {
+      ...options,
       bootstrap: this.bootstrap,
       // A node that bootstraps alone has no peer to ask for its old membership.
       ...(Object.keys(this.bootstrap).length === 1 ? { ifWiped: "fail" } : {}),
