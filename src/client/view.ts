@@ -8,7 +8,7 @@ export type ViewChange = Exclude<WatchBatch, { readonly kind: "progress" }>;
 /**
  * The interface shared by key and document views. A view contains exactly what the store contained at `revision`.
  * Iteration is in key byte order and stays at the revision at which it started. A disconnected or closed view
- * retains its last state. The first iteration after a change takes time proportional to the size of the view.
+ * retains its last state.
  */
 export interface BaseView<Element, Change> extends AsyncDisposable, Iterable<Element> {
   readonly revision: Revision;

@@ -6,9 +6,9 @@ import type { RangeCache } from "./range-cache.ts";
 
 /** Methods shared by key and document views. See the BaseView interface for documentation. */
 export abstract class RangeView {
-  readonly #cache: RangeCache;
+  readonly #cache: RangeCache<unknown>;
 
-  constructor(cache: RangeCache) {
+  constructor(cache: RangeCache<unknown>) {
     this.#cache = cache;
   }
 
@@ -46,7 +46,7 @@ export class KeyView extends RangeView implements View {
   }
 
   get(key: Key): KeyValue | undefined {
-    return this.#cache.entries.get(key);
+    return this.#cache.entries.get(key)?.kv;
   }
 
   has(key: Key): boolean {
@@ -54,11 +54,17 @@ export class KeyView extends RangeView implements View {
   }
 
   range(range: KeyRange): IterableIterator<KeyValue> {
-    return this.#cache.entries.list(toInterval(range)).values();
+    return this.#cache.entries
+      .list(toInterval(range))
+      .map(({ kv }) => kv)
+      .values();
   }
 
   [Symbol.iterator](): Iterator<KeyValue> {
-    return this.#cache.entries.list().values();
+    return this.#cache.entries
+      .list()
+      .map(({ kv }) => kv)
+      .values();
   }
 
   watchChanges(options?: Pick<CallOptions, "signal">): AsyncIterable<ViewChange> {

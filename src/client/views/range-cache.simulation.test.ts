@@ -22,8 +22,8 @@ test("views match the store at their revision while members crash, pause and are
 test("detects the mutant: a view skips a revision", async (context) => {
   const edit = {
     file: "client/views/range-cache.ts",
-    find: "this.#apply(change);",
-    replace: "if (++this.generation !== 9) this.#apply(change);",
+    find: "this.#apply(staged);",
+    replace: "if ((this.changes = (this.changes ?? 0) + 1) !== 9) this.#apply(staged);",
   };
   const built = await buildSimulator<typeof simulate>([edit], "src/client/test/view-simulation.ts");
   context.after(built.close);

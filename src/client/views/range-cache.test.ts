@@ -49,3 +49,20 @@ test("a collection watch reports a gap before it restarts", async (context) => {
     if (received.push(event.kind === "put" ? event.item.id : event.kind) === 2) break;
   assert.deepEqual(received, ["reset", "b"]);
 });
+
+/** @guarantee views */
+test("a large view opens in slices, between which the application runs", async (context) => {
+  const engine = await Engine.open({ dataDir: "memory:", thread: "inline", timeoutMs: 60_000 });
+  context.after(() => engine.close());
+  const count = 2_500;
+  await Promise.all(Array.from({ length: count }, (_, i) => engine.put(`numbers/${i}`, i === 0 ? "null" : "1")));
+  let parsed = 0;
+  const parsedBeforeYield = Promise.withResolvers<number>();
+  const schema = z.number().refine(() => {
+    if (++parsed === 1) setImmediate(() => parsedBeforeYield.resolve(parsed));
+    return true;
+  });
+  const view = await engine.collection("numbers", { schema }).view();
+  assert.ok((await parsedBeforeYield.promise) <= 1_000);
+  assert.deepEqual([view.size, [...view].length], [count - 1, count - 1]);
+});

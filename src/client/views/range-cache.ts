@@ -20,6 +20,7 @@ import { waitForCluster } from "../cluster/cluster-wait.ts";
 import type { Scope } from "../scope/scope.ts";
 import { SortedKeyValues } from "./sorted-key-values.ts";
 import { closingIterator } from "./closing-iterator.ts";
+import { forEachInSlices } from "../../host/async/slices.ts";
 import { freezeKeyValue } from "../decoded-kv.ts";
 import { VIEW_STALENESS_CHECK_MS, VIEW_PROGRESS_INTERVAL_MS } from "../limits.ts";
 
@@ -29,14 +30,19 @@ import { VIEW_STALENESS_CHECK_MS, VIEW_PROGRESS_INTERVAL_MS } from "../limits.ts
  */
 const VIEW_READERS_MAX = 100_000;
 
-/** Awaited for each key-value before it becomes visible in the copy. */
-type Prepare = (kv: KeyValue) => Promise<void>;
+/** Parses each value of a typed view before it becomes visible. Resolves with undefined if it is invalid. */
+type Parse<Document> = (kv: KeyValue) => Promise<Document | undefined>;
 
-export class RangeCache {
-  entries: SortedKeyValues = new SortedKeyValues();
+/** A frozen change, and the function that applies it to the copy in one step. */
+interface StagedChange {
+  readonly change: ViewChange;
+  readonly commit: () => void;
+}
+
+export class RangeCache<Document = never> {
+  entries: SortedKeyValues<Document> = new SortedKeyValues();
   revision: Revision = 0;
-  /** Incremented whenever the copy's contents change. */
-  generation = 0;
+  readonly #parse: Parse<Document> | undefined;
   readonly #scope: Scope;
   readonly #firstKey: Uint8Array;
   readonly #cancellation = new Cancellation();
@@ -49,9 +55,14 @@ export class RangeCache {
   #progressTimer: Timer | undefined;
 
   /** Resolves once the copy includes every write acknowledged before this call. */
-  static async open(scope: Scope, target: Target, options: CallOptions = {}, prepare?: Prepare): Promise<RangeCache> {
+  static async open<Document = never>(
+    scope: Scope,
+    target: Target,
+    options: CallOptions = {},
+    parse?: Parse<Document>,
+  ): Promise<RangeCache<Document>> {
     checkCallOptions(options);
-    const cache = new RangeCache(scope, target);
+    const cache = new RangeCache(scope, target, parse);
     try {
       scope.register(cache);
       // Start the watch after the first response, so that its reset is recent enough. Otherwise
@@ -63,7 +74,7 @@ export class RangeCache {
         requestedAt = cache.#elapsedNow();
         return cache.#readRevision(options);
       });
-      cache.#runWatch(watchTarget, prepare).catch((error: unknown) => cache.#stop(() => asEngineError(error)));
+      cache.#runWatch(watchTarget).catch((error: unknown) => cache.#stop(() => asEngineError(error)));
       const { signal, timeoutMs = Number.POSITIVE_INFINITY } = options;
       await cache.waitForRevision(revision, { signal, timeoutMs: Math.max(0, timeoutMs - (cache.#elapsedNow() - requestedAt)) });
       cache.#confirmedAt = requestedAt;
@@ -75,9 +86,10 @@ export class RangeCache {
     }
   }
 
-  private constructor(scope: Scope, target: Target) {
+  private constructor(scope: Scope, target: Target, parse: Parse<Document> | undefined) {
     const { start } = toTargetInterval(target);
     this.#scope = scope;
+    this.#parse = parse;
     this.#firstKey = start.length === 0 ? Uint8Array.of(0) : new Uint8Array(start);
   }
 
@@ -116,7 +128,12 @@ export class RangeCache {
   watchChanges(options: Pick<CallOptions, "signal"> = {}): ChangeReader {
     const signal = checkSubscribeOptions(options);
     this.#checkReaderLimit();
-    const reset = (): ViewChange => ({ kind: "reset", revision: this.revision, kvs: this.entries.list(), reason: "compacted" });
+    const reset = (): ViewChange => ({
+      kind: "reset",
+      revision: this.revision,
+      kvs: this.entries.list().map(({ kv }) => kv),
+      reason: "compacted",
+    });
     const reader = new ChangeReader(reset);
     const { cancellation } = reader;
     this.#readers.add(reader);
@@ -144,7 +161,7 @@ export class RangeCache {
     throw overLimitError(message, "viewReaders", VIEW_READERS_MAX, RETRY_AFTER_QUEUE_MS);
   }
 
-  async #runWatch(target: Target, prepare: Prepare | undefined): Promise<void> {
+  async #runWatch(target: Target): Promise<void> {
     if (this.#cancellation.isCancelled()) return;
     this.#watch = this.#scope.client.watch(target, { initial: true, ifCompacted: "reset" });
     let events: WatchEvent[] = [];
@@ -157,19 +174,53 @@ export class RangeCache {
         for (const event of batch.events) events.push(event);
         if (batch.more === true) continue;
       }
-      const change = freezeChange(batch.kind === "reset" ? batch : { ...batch, events });
+      const staged = await (batch.kind === "reset" ? this.#stageReset(batch) : this.#stageEvents({ ...batch, events }));
       events = [];
-      if (prepare !== undefined) for (const kv of kvsOf(change)) await prepare(kv);
-      if (!this.#cancellation.isCancelled()) this.#apply(change);
+      if (!this.#cancellation.isCancelled()) this.#apply(staged);
     }
   }
 
-  #apply(change: ViewChange): void {
-    if (change.kind === "reset") this.entries = new SortedKeyValues();
-    else for (const event of change.events) if (event.kind === "delete") this.entries.set(event.keyBytes, undefined);
-    // No revision both puts and deletes the same key, so the order does not matter.
-    for (const kv of kvsOf(change)) this.entries.set(kv.keyBytes, kv);
-    this.generation++;
+  /** Builds a new copy beside the visible one. */
+  async #stageReset(reset: Extract<ViewChange, { kind: "reset" }>): Promise<StagedChange> {
+    const entries = new SortedKeyValues<Document>();
+    const kvs: KeyValue[] = [];
+    await forEachInSlices(this.#scope.host.clock, reset.kvs, (received) =>
+      this.#prepare(received, (kv, document) => {
+        kvs.push(kv);
+        entries.put(kv, document);
+      }),
+    );
+    return { change: Object.freeze({ ...reset, kvs: Object.freeze(kvs) }), commit: () => void (this.entries = entries) };
+  }
+
+  async #stageEvents(batch: Extract<ViewChange, { kind: "events" }>): Promise<StagedChange> {
+    const events: WatchEvent[] = [];
+    const documents: (Document | undefined)[] = [];
+    const add = (event: WatchEvent, document?: Document): void => {
+      events.push(Object.freeze(event));
+      documents.push(document);
+    };
+    await forEachInSlices(this.#scope.host.clock, batch.events, (event) =>
+      event.kind === "put" ? this.#prepare(event.kv, (kv, document) => add({ ...event, kv }, document)) : add(event),
+    );
+    const commit = (): void => {
+      for (const [index, event] of events.entries()) {
+        if (event.kind === "put") this.entries.put(event.kv, documents[index]);
+        else this.entries.delete(event);
+      }
+    };
+    return { change: Object.freeze({ ...batch, events: Object.freeze(events) }), commit };
+  }
+
+  /** Freezes a key-value, because the copy and all consumers of its change share it, and parses it. Throws once closed. */
+  #prepare(received: KeyValue, onPrepared: (kv: KeyValue, document?: Document) => void): Promise<void> | void {
+    this.#cancellation.throwIfCancelled();
+    const kv = freezeKeyValue(received);
+    return this.#parse === undefined ? onPrepared(kv) : this.#parse(kv).then((document) => onPrepared(kv, document));
+  }
+
+  #apply({ change, commit }: StagedChange): void {
+    commit();
     this.#advanceTo(change.revision);
     for (const reader of this.#readers) reader.add(change);
   }
@@ -219,19 +270,6 @@ export class RangeCache {
     const { clock } = this.#scope.host;
     return clock.elapsedNow?.() ?? clock.now();
   }
-}
-
-/** Freezes a change, because all consumers share it and its key-values are also part of the copy. */
-function freezeChange(change: ViewChange): ViewChange {
-  if (change.kind === "reset")
-    return Object.freeze({ ...change, kvs: Object.freeze(change.kvs.map((kv) => freezeKeyValue(kv))) });
-  const events = change.events.map((event) => (event.kind === "put" ? { ...event, kv: freezeKeyValue(event.kv) } : event));
-  for (const event of events) Object.freeze(event);
-  return Object.freeze({ ...change, events: Object.freeze(events) });
-}
-
-function kvsOf(change: ViewChange): readonly KeyValue[] {
-  return change.kind === "reset" ? change.kvs : change.events.flatMap((event) => (event.kind === "put" ? event.kv : []));
 }
 
 /**

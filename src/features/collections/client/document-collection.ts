@@ -114,14 +114,13 @@ export class DocumentCollection<In, Out> implements Collection<In, Out> {
 
   async view(options?: CallOptions, extra?: unknown): Promise<CollectionView<Out>> {
     const codec = this.#codec;
-    const items = new WeakMap<KeyValue, Item<Out>>();
-    const prepare = async (kv: KeyValue): Promise<void> => {
+    const parse = async (kv: KeyValue): Promise<Item<Out> | undefined> => {
       const document = await codec.read(kv);
-      if (!("issues" in document)) items.set(kv, document);
+      return "issues" in document ? undefined : document;
     };
     const range = this.#prefix.range({ all: true });
-    const cache = await RangeCache.open(this.#scope, range, optionsOrCallback(options, extra), prepare);
-    return new DocumentView({ cache, codec, items, keyOf: (id) => this.key(id) });
+    const cache = await RangeCache.open(this.#scope, range, optionsOrCallback(options, extra), parse);
+    return new DocumentView({ cache, codec, keyOf: (id) => this.key(id) });
   }
 
   async putOp(id: string, value: In, options?: Omit<PutOptions, keyof CallOptions>): Promise<PutOp> {
@@ -135,17 +134,14 @@ export class DocumentCollection<In, Out> implements Collection<In, Out> {
 }
 
 interface DocumentViewDependencies<T> {
-  readonly cache: RangeCache;
+  readonly cache: RangeCache<Item<T>>;
   readonly codec: Pick<DocumentCodec<unknown, T>, "events">;
-  /** The parsed document for each valid key-value in `cache`. */
-  readonly items: WeakMap<KeyValue, Item<T>>;
   readonly keyOf: (id: string) => string;
 }
 
 /** Schemas may be asynchronous, so documents are parsed before they become visible. */
 class DocumentView<T> extends RangeView implements CollectionView<T> {
   readonly #deps: DocumentViewDependencies<T>;
-  #cachedList: { readonly generation: number; readonly items: readonly Item<T>[] } | undefined;
 
   constructor(deps: DocumentViewDependencies<T>) {
     super(deps.cache);
@@ -153,32 +149,26 @@ class DocumentView<T> extends RangeView implements CollectionView<T> {
   }
 
   get size(): number {
-    return this.#list().length;
+    return this.#deps.cache.entries.documentCount;
   }
 
   get(id: string): Item<T> | undefined {
-    const { cache, items, keyOf } = this.#deps;
-    const kv = cache.entries.get(keyOf(id));
-    const item = kv && items.get(kv);
+    const { cache, keyOf } = this.#deps;
+    const item = cache.entries.get(keyOf(id))?.document;
     return item && copyItem(item);
   }
 
   [Symbol.iterator](): Iterator<Item<T>> {
-    return this.#list().map(copyItem).values();
+    return this.#deps.cache.entries
+      .list()
+      .flatMap(({ document }) => (document === undefined ? [] : copyItem(document)))
+      .values();
   }
 
   watchChanges(options?: Pick<CallOptions, "signal">): AsyncIterable<ItemEvent<T>> {
     const { cache, codec } = this.#deps;
     const reader = cache.watchChanges(options);
     return { [Symbol.asyncIterator]: () => closingIterator(codec.events(reader), () => reader.close()) };
-  }
-
-  #list(): readonly Item<T>[] {
-    const { cache, items } = this.#deps;
-    const { generation, entries } = cache;
-    if (this.#cachedList?.generation !== generation)
-      this.#cachedList = { generation, items: entries.list().flatMap((kv) => items.get(kv) ?? []) };
-    return this.#cachedList.items;
   }
 }
 

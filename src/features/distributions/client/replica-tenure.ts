@@ -122,7 +122,7 @@ export class ReplicaTenure implements ItemHost {
 
   /** Resolves with the time after which it must run again even if nothing changes. */
   async #reconcile(cache: RangeCache): Promise<number> {
-    const state = (this.state = this.#keys.parse(cache.entries.list()));
+    const state = (this.state = this.#keys.parse(cache.entries.list().map(({ kv }) => kv)));
     if (!state.replicas.some(({ lease }) => lease === this.lease.id)) this.#onKeyDeleted(state);
     this.ended.throwIfCancelled();
     const { quota, claims } = assign(state, this.lease.id);
