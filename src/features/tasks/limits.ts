@@ -4,13 +4,13 @@
 /**
  * A follower takes the leadership once the work has had no holder for `absenceMs`, or has been failing for `failingMs`, and after
  * waiting `turnMs` for each voter before it. It then backs off, as it does after a failure of its own, until the work has run
- * anywhere for `stableMs`.
+ * anywhere for `stableMs`, which outlasts the usual timeouts of a connection or a request.
  */
 export const TAKEOVER = {
   absenceMs: 4_000,
   failingMs: 10_000,
   turnMs: 1_000,
-  stableMs: 60_000,
+  stableMs: 300_000,
   backoffMsMin: 600_000,
   backoffMsMax: 7_200_000,
 } as const;

@@ -4,14 +4,14 @@
  */
 import type { LeaderInfo } from "../../../client/cluster.ts";
 import type { StatusTracker } from "../../../client/cluster/status-tracker.ts";
-import type { KeyValue, Revision } from "../../../client/kv.ts";
+import type { Key, KeyRange, KeyValue, Revision } from "../../../client/kv.ts";
 import { OUTAGE_RETRY_DELAY_MS } from "../../../client/limits.ts";
 import { closedError, isOutage } from "../../../client/scope/feature-errors.ts";
 import type { Scope } from "../../../client/scope/scope.ts";
 import { warnApplication } from "../../../client/settings.ts";
 import { describeStoredError } from "../../../client/stored-error.ts";
 import { FailureLog } from "../../../client/supervision/failure-log.ts";
-import type { WatchBatch } from "../../../client/watch.ts";
+import type { WatchEvent } from "../../../client/watch.ts";
 import { EngineError, messageOf } from "../../../errors.ts";
 import { Cancellation } from "../../../host/async/cancellation.ts";
 import { nextBackoff } from "../../../host/time/backoff.ts";
@@ -89,35 +89,39 @@ export class LeaderTakeover {
     const { client } = this.#scope;
     const options = { signal: until.signal };
     const { holder, revision } = await readHolder(client, this.#name, options);
-    if (holder !== undefined) {
-      if (!(await this.#waitForChange(holder, revision, until))) this.onStable();
-      return undefined;
-    }
-    const failures = recentFailures(parseRunLog((await client.get(runLogKey(this.#name), options))?.value), leader);
+    const log = await client.get(runLogKey(this.#name), options);
+    const failures = recentFailures(parseRunLog(log?.value), leader);
     const [last, first] = [failures.at(0), failures.at(-1)];
     const failingMs = last === first ? 0 : last!.startedAt + (last!.durationMs ?? 0) - first!.startedAt;
-    if (failingMs < TAKEOVER.failingMs && (await this.#waitForChange(undefined, revision, until))) return undefined;
+    // A failed run keeps the lock until it restarts, and each run has a key of its own.
+    const isRunning = holder !== undefined && (log?.modRevision ?? 0) < holder.createRevision;
+    if (isRunning || failingMs < TAKEOVER.failingMs) {
+      if (await this.#waitForChange(holder, revision, until)) return undefined;
+      if (holder !== undefined) return void this.onStable();
+    }
     if (last?.error !== undefined) return `keeps failing on ${leader.name} (${describeStoredError(last.error)})`;
     return `does not run on ${leader.name}, whose application hangs or has not called whileLeader()`;
   }
 
-  /** Resolves with true once the holder has gone or, without one, once there is one. Resolves with false after a while. */
+  /** Resolves with true once the holder has gone or failed or, without one, once there is one. Resolves with false after a while. */
   async #waitForChange(holder: KeyValue | undefined, revision: Revision, until: Cancellation): Promise<boolean> {
     const { client, host } = this.#scope;
     const wait = new Cancellation();
     wait.onCancel(wait.cancelWith(until));
     wait.onCancel(wait.cancelAfter(host.clock, holder ? TAKEOVER.stableMs : TAKEOVER.absenceMs, () => closedError("wait")));
-    const isChange = (batch: WatchBatch): boolean =>
-      batch.kind !== "events" ||
-      batch.events.some((event) =>
-        holder ? event.kind === "delete" : event.kind === "put" && isCandidate(this.#name, event.kv),
-      );
-    const target = holder?.keyBytes ?? { prefix: `${this.#name}/` };
-    try {
-      await wait.consumeWatch(
+    const waitFor = (target: Key | KeyRange, isChange: (event: WatchEvent) => boolean): Promise<void> =>
+      wait.consumeWatch(
         client.watch(target, { fromRevision: revision + 1, ifCompacted: "reset", progressMs: 0 }),
-        isChange,
+        (batch) => batch.kind !== "events" || batch.events.some(isChange),
       );
+    try {
+      if (holder === undefined)
+        await waitFor({ prefix: `${this.#name}/` }, (event) => event.kind === "put" && isCandidate(this.#name, event.kv));
+      else
+        await Promise.race([
+          waitFor(holder.keyBytes, ({ kind }) => kind === "delete"),
+          waitFor(runLogKey(this.#name), ({ kind }) => kind === "put"),
+        ]);
       until.throwIfCancelled();
       return !wait.isCancelled();
     } finally {

@@ -7,6 +7,9 @@ import { diagnose } from "../../../doctor/diagnose.ts";
 import type { Engine } from "../../../engine/engine.ts";
 import type { LockContext } from "../../locks/api.ts";
 
+/** How long Linux tries to connect to a host that drops its packets. */
+const CONNECT_TIMEOUT_MS = 127_000;
+
 interface Run {
   readonly member: string;
   readonly context: LockContext;
@@ -37,11 +40,16 @@ async function start(context: TestContext, stopMs = 0): Promise<{ sim: Replicas;
 }
 
 /** Declares work that fails after `attemptMs` on the broken members. `starts` has the member of each run. */
-async function startFailing(context: TestContext, attemptMs: number, isBroken: (member: string) => boolean) {
+async function startFailing(
+  context: TestContext,
+  attemptMs: number,
+  isBroken: (member: string) => boolean,
+  restartDelayMs?: number,
+) {
   const sim = await Replicas.open(context);
   const starts: string[] = [];
   for (const engine of sim.engines)
-    engine.whileLeader("tasks/lead", { onError: () => {} }, async () => {
+    engine.whileLeader("tasks/lead", { onError: () => {}, restartDelayMs }, async () => {
       starts.push(engine.name);
       await sim.sleep(attemptMs);
       if (isBroken(engine.name)) throw new Error("no database");
@@ -173,6 +181,24 @@ const SCENARIOS = {
     const moved = second.whileLeader("tasks/lead", () => {});
     await sim.advance(10_000);
     assert.ok(second.isLeader() && moved.state === "running", "the work has moved");
+  },
+
+  "work that fails slowly, or restarts slowly, moves after its second failure": async (context) => {
+    for (const [attemptMs, restartDelayMs] of [
+      [CONNECT_TIMEOUT_MS, 1_000],
+      [0, 60_000],
+    ] as const) {
+      const { sim, starts } = await startFailing(context, attemptMs, (member) => member === "n3", restartDelayMs);
+      await sim.advance(2 * attemptMs + restartDelayMs + 10_000);
+      assert.notEqual(starts.at(-1), "n3", "the work has moved");
+    }
+  },
+
+  "work that fails slowly everywhere tries each member once, and then stays": async (context) => {
+    const { sim, starts } = await startFailing(context, 65_000, () => true);
+    await sim.advance(600_000);
+    const members = starts.filter((member, at) => member !== starts[at - 1]);
+    assert.deepEqual(members.toSorted(), ["n1", "n2", "n3"], "the leadership does not flap");
   },
 } satisfies Record<string, (context: TestContext) => Promise<void>>;
 
