@@ -24,7 +24,7 @@ test("hung functions with long time limits do not keep the process alive after c
     await new Promise((started) => engine.singleton("s", { maxHoldMs: 3_600_000 }, () => new Promise(() => started())));
     await engine.close({ graceMs: 0 });`;
   const { stderr } = await promisify(execFile)(process.execPath, ["--input-type=module", "--eval", program], TIMEOUT);
-  assert.match(stderr, /DEngineWarning: singleton s failed: .*still running/);
+  assert.match(stderr, /DEngineWarning: task s failed: .*still running/);
 });
 
 test("the clients of connect() replace each other's work only under a development server", TIMEOUT, async () => {

@@ -51,5 +51,7 @@ export function describeSubject({ kind, name, jobId, item }: Subject): string {
    */
   if (kind === "queue") return `${jobId === undefined ? "worker" : `job ${jobId}`} of queue ${name}`;
   if (kind === "scheduleSet") return `declaration of the schedules of queue ${name}`;
+  // The work of whileLeader() has this kind too.
+  if (kind === "singleton") return `task ${name}`;
   return `${item === undefined ? "" : `item ${item} of `}${kind} ${name}`;
 }

@@ -100,7 +100,8 @@ test("every feature passes its errors to onError, and without one logs each dist
     await until(cluster, () => works.every(({ state }) => state === "closed"));
     assert.deepEqual(contexts[0], { kind, name: "w", ...{ queue: { jobId: "j" }, distribution: { item: "i" } }[kind] });
     assert.equal(logged.length, 1);
-    assert.match(logged.pop()!.message, new RegExp(`${kind} w failed: query failed, caused by no table \\(7\\)$`));
+    const subject = kind === "singleton" ? "task" : kind;
+    assert.match(logged.pop()!.message, new RegExp(`${subject} w failed: query failed, caused by no table \\(7\\)$`));
   }
 });
 
@@ -122,7 +123,7 @@ test("if onError throws, its error and the original one are logged", async (cont
   const onError = (): Promise<never> => Promise.reject(new Error("no tracker"));
   client.singleton("w", { onError }, () => Promise.reject(new Error("no table")));
   await cluster.clock.advance(5_000);
-  assert.deepEqual(logged, ["singleton w failed: no table", "singleton w failed: onError threw, caused by no tracker"]);
+  assert.deepEqual(logged, ["task w failed: no table", "task w failed: onError threw, caused by no tracker"]);
 });
 
 /** @guarantee tasks */
