@@ -355,7 +355,7 @@ test("the member, endpoint and status commands show a single member as leader", 
     ["member", "add"],
   ])
     assert.equal((await runCli(args)).code, EXIT.usage, args.join(" "));
-  await expectOutput(["move-leader", member.id as string], `leadership transferred to ${member.id}\n`);
+  await expectOutput(["move-leader", member.id as string], `leadership transferred to default (${member.id})\n`);
   await expectOutput(["member", "repair", member.id as string], /^id +name .*\n[0-9a-f]{16} +default +voter /);
   await expectOutput(["upgrade", "finish"], "cluster is at feature level 2\n");
   assert.deepEqual(clusterStatus.featureLevels, { cluster: 2, newest: 2, heldBackBy: [] });

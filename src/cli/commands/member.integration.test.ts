@@ -37,7 +37,7 @@ test("the CLI changes membership, reports the result and explains rejections", {
   await expectOutput(["member", "promote", "b"], / b +voter/);
   await expectOutput(["move-leader", b.memberId], /leadership transferred/);
   await expectOutput(["status"], /leader +b /);
-  await expectOutput(["move-leader", "b"], new RegExp(b.memberId));
+  await expectOutput(["move-leader", "b"], new RegExp(`to b \\(${b.memberId}\\)`));
   await expectOutput(["member", "demote", b.memberId], / b +learner/);
   await expectOutput(["member", "replace", a.memberId, b.memberId], /^id .*\n\w+ +b +voter.*\n$/);
 });

@@ -185,8 +185,10 @@ export const moveLeader: CliCommand = remoteCommand("move-leader <name-or-id>")
   .description("Transfer leadership to a voter. It stays away from the old leader for an hour, unless you move it back.")
   .runs(async (remote, line, io) => {
     const id = await selectedId(remote, line);
+    const { members } = await remote.call("etcdserverpb.Cluster", "MemberList", {});
+    const name = members.find(({ ID }) => ID === id)?.name;
     if (!(await tryChangeMember(remote, "moveLeader", id))) await moveEtcdLeader(id, line, io);
-    return { json: { leader: id }, text: `leadership transferred to ${id}\n` };
+    return { json: { leader: id }, text: `leadership transferred to ${name ? `${name} (${id})` : id}\n` };
   });
 
 /** In etcd, only the leader accepts the request. */
