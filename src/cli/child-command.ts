@@ -10,7 +10,7 @@ import { randomId } from "../host/random.ts";
 import { usageError } from "./exit.ts";
 import { DESCENDANTS_POLL_MS } from "./limits.ts";
 import loadPackage from "./load-package.cts";
-import { ownSession, ProcessTree } from "./process-tree.ts";
+import { isInOwnGroup, ownSession, ProcessTree } from "./process-tree.ts";
 
 const IS_WINDOWS = process.platform === "win32";
 /** Timeout for terminating a process tree on Windows, which blocks the CLI and normally takes a fraction of a second. */
@@ -33,6 +33,9 @@ const FATAL_SIGNALS = [
   "SIGTRAP",
   "SIGSTKFLT",
 ];
+
+/** What a terminal sends to its whole foreground process group for Ctrl-C and Ctrl-\. */
+const KEYBOARD_SIGNALS = ["SIGINT", "SIGQUIT"] as const;
 
 /** The commands that have not been disposed of. */
 const running = new Set<ChildCommand>();
@@ -59,6 +62,28 @@ export class ChildCommand implements Disposable {
       this[Symbol.dispose]();
       throw usageError(describeSpawnError(file, error));
     }
+  }
+
+  /**
+   * Until the result is disposed of, leaves the keyboard's signals to a command that receives them too, as system(3) does. One
+   * that has left the process group, like `timeout`, receives none.
+   */
+  yieldKeyboardSignals(): Disposable {
+    const undo = new DisposableStack();
+    for (const signal of KEYBOARD_SIGNALS) {
+      const listeners = process.listeners(signal);
+      const filter = (): void => {
+        if (!IS_WINDOWS && !isInOwnGroup(this.#pid)) for (const listener of listeners) listener(signal);
+      };
+      // A signal without any listener would end the process, so each replacement is added first.
+      process.on(signal, filter);
+      for (const listener of listeners) process.off(signal, listener);
+      undo.defer(() => {
+        for (const listener of listeners) process.on(signal, listener);
+        process.off(signal, filter);
+      });
+    }
+    return undo;
   }
 
   /** Signals the command and its descendants. Windows has no signals, so there they are terminated. */
@@ -116,7 +141,8 @@ function listen(method: "on" | "off"): void {
   process[method]("exit", killAll);
   if (IS_WINDOWS) return;
   for (const signal of FATAL_SIGNALS) process[method](signal, interrupt);
-  process[method]("SIGTSTP", suspend);
+  // SIGTTIN stops the process group of a background job that reads from the terminal, but not its descendants in other groups.
+  for (const signal of ["SIGTSTP", "SIGTTIN"]) process[method](signal, suspend);
 }
 
 /** The CLI exits at once after a second interrupt, or after a bug. */

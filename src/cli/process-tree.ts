@@ -9,6 +9,7 @@ import { bestEffort } from "../host/best-effort.ts";
 export interface ProcessEntry {
   readonly pid: number;
   readonly parent: number;
+  readonly group: number;
   /** Tells a process from a later one with the same ID. */
   readonly startedAt: string;
   /** 0 if it is unknown. */
@@ -27,7 +28,7 @@ export class ProcessTree {
 
   /** Returns the running processes. `root` is the command itself, unless it has exited. */
   list(root: number | undefined): ProcessEntry[] {
-    const all = process.platform === "linux" ? readProcFiles() : runPs();
+    const all = listProcesses();
     const children = Map.groupBy(all, ({ parent }) => parent);
     const found = new Set(
       all.filter((each) => each.pid === root || this.#known.get(each.pid) === each.startedAt || this.#isMarked(each)),
@@ -49,6 +50,15 @@ export function ownSession(): number {
   return readProcFile("self")?.session ?? 0;
 }
 
+export function isInOwnGroup(pid: number | undefined): boolean {
+  const groups = new Map(listProcesses().map((each) => [each.pid, each.group]));
+  return pid !== undefined && groups.get(pid) === groups.get(process.pid);
+}
+
+function listProcesses(): ProcessEntry[] {
+  return process.platform === "linux" ? readProcFiles() : runPs();
+}
+
 function readProcFiles(): ProcessEntry[] {
   const names = bestEffort(() => readdirSync("/proc")) ?? [];
   return names.flatMap((name) => (/^\d+$/.test(name) ? (readProcFile(name) ?? []) : []));
@@ -58,14 +68,21 @@ function readProcFiles(): ProcessEntry[] {
 function readProcFile(name: string): ProcessEntry | undefined {
   const stat = bestEffort(() => readFileSync(`/proc/${name}/stat`, "latin1"));
   if (stat === undefined) return undefined;
-  const [state, parent, , session, ...rest] = stat.slice(stat.lastIndexOf(")") + 2).split(" ");
+  const [state, parent, group, session, ...rest] = stat.slice(stat.lastIndexOf(")") + 2).split(" ");
   if (state === "Z") return undefined;
-  return { pid: Number.parseInt(stat), parent: Number(parent), session: Number(session), startedAt: rest[15]! };
+  return {
+    pid: Number.parseInt(stat),
+    parent: Number(parent),
+    group: Number(group),
+    session: Number(session),
+    startedAt: rest[15]!,
+  };
 }
 
 function runPs(): ProcessEntry[] {
-  const { stdout } = spawnSync("ps", ["-A", "-o", "pid=", "-o", "ppid=", "-o", "stat=", "-o", "lstart="], { encoding: "utf8" });
-  return [...(stdout ?? "").matchAll(/^ *(\d+) +(\d+) +[^Z\s]\S* +(.+)$/gm)].map(([, pid, parent, startedAt]) => {
-    return { pid: Number(pid), parent: Number(parent), session: 0, startedAt: startedAt! };
+  const columns = ["pid", "ppid", "pgid", "stat", "lstart"].flatMap((column) => ["-o", `${column}=`]);
+  const { stdout } = spawnSync("ps", ["-A", ...columns], { encoding: "utf8" });
+  return [...(stdout ?? "").matchAll(/^ *(\d+) +(\d+) +(\d+) +[^Z\s]\S* +(.+)$/gm)].map(([, pid, parent, group, startedAt]) => {
+    return { pid: Number(pid), parent: Number(parent), group: Number(group), session: 0, startedAt: startedAt! };
   });
 }

@@ -46,6 +46,7 @@ export const lockCommand: CliCommand = serverCommand("lock <name> [command...]")
   .notes(
     "COMMAND runs with D_ENGINE_LOCK_KEY and D_ENGINE_LOCK_TOKEN set. The lock is held until its background processes have",
     "exited too, except for daemons. A signal that would end d-engine sends SIGTERM to them all, and a second one kills them.",
+    "In a terminal, Ctrl-C is left to COMMAND, so that a shell or a REPL keeps running.",
     "If the lock is lost, they receive SIGTERM a tenth of --ttl before another client can acquire it, and SIGKILL as soon as",
     "one can. d-engine then exits with status 4. On Windows, they are terminated instead of receiving SIGTERM.",
   )
@@ -92,13 +93,12 @@ async function runWhileLocked(
   signal.addEventListener("abort", terminate);
   heldLock.signal.addEventListener("abort", scheduleKill);
   try {
-    const status = await new Promise<number>((resolve, reject) => {
-      const child = program.process;
-      child.once("error", (error) => reject(usageError(describeSpawnError(file, error))));
-      child.once("exit", (code, cause) => resolve(code ?? 128 + (cause === null ? 0 : constants.signals[cause])));
-    });
+    const status = await waitForExit(program, file, io);
+    // A shell's background jobs ignore the keyboard's signals.
+    const wasInterrupted = program.process.signalCode === "SIGINT" || program.process.signalCode === "SIGQUIT";
+    if (wasInterrupted && !signal.aborted) terminate();
     await program.waitForDescendants((pids) => {
-      if (!signal.aborted)
+      if (!signal.aborted && !wasInterrupted)
         io.printStderr(`d-engine: holding the lock for the background processes of ${file}: ${pids.join(" ")}`);
     });
     return status;
@@ -107,6 +107,15 @@ async function runWhileLocked(
     signal.removeEventListener("abort", terminate);
     heldLock.signal.removeEventListener("abort", scheduleKill);
   }
+}
+
+/** Resolves with the exit status, in the shell's convention. */
+async function waitForExit(program: ChildCommand, file: string, { isTerminal }: ProcessIo): Promise<number> {
+  using _keyboard = isTerminal.stdin || isTerminal.stdout ? program.yieldKeyboardSignals() : undefined;
+  return await new Promise<number>((resolve, reject) => {
+    program.process.once("error", (error) => reject(usageError(describeSpawnError(file, error))));
+    program.process.once("exit", (code, cause) => resolve(code ?? 128 + (cause === null ? 0 : constants.signals[cause])));
+  });
 }
 
 export const electCommand: CliCommand = serverCommand("elect <election> [value]")

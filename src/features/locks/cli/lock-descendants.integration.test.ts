@@ -7,6 +7,7 @@ import { CliProcess, startServer } from "../../../cli/test/processes.ts";
 import { run } from "../../../cli/test/run-cli.ts";
 import { bestEffort } from "../../../host/best-effort.ts";
 import { until } from "../../../host/test/until.ts";
+import { CLI } from "../../../../test/support/paths.ts";
 
 const options = { timeout: 120_000, skip: process.platform !== "linux" && "finds orphans only on Linux" };
 const JOB = "sh -c 'echo job $$; exec sleep 120'";
@@ -60,10 +61,42 @@ test("a suspended CLI suspends its command, and a second signal kills one that i
   const script = `trap "" TERM; ${JOB}; true`;
   const program = new CliProcess(context, ["lock", "--ttl", "60", "--endpoints", address, "n", "--", "sh", "-c", script]);
   const [job] = (await jobsOf(program, 1)) as [number];
-  program.child.kill("SIGTSTP");
-  await until(() => stateOf(job) === "T" && stateOf(program.child.pid!) === "T");
-  program.child.kill("SIGCONT");
-  await until(() => stateOf(job) === "S");
+  for (const signal of ["SIGTSTP", "SIGTTIN"] as const) {
+    program.child.kill(signal);
+    await until(() => stateOf(job) === "T" && stateOf(program.child.pid!) === "T");
+    program.child.kill("SIGCONT");
+    await until(() => stateOf(job) === "S");
+  }
   await until(() => !program.child.kill("SIGTERM"));
   await until(() => stateOf(job) === undefined);
+});
+
+test("Ctrl-C and Ctrl-\\ in a terminal are the command's to handle", options, async (context) => {
+  const { address } = await startServer(context);
+  // script(1) runs the CLI on a pseudoterminal.
+  const startInTerminal = (name: string, job: string) =>
+    new CliProcess(context, ["-qec", `exec "$NODE" "$CLI" lock --ttl 30 --endpoints ${address} ${name} -- sh -c "$JOB"`], {
+      command: ["script", "/dev/null"],
+      environment: { NODE: process.execPath, CLI, JOB: job },
+    });
+  const repl = startInTerminal("a", `trap 'echo caught' INT QUIT; echo ready; until read line; do :; done; exit 7`);
+  await repl.waitForOutput(/ready/);
+  for (const [at, key] of ["\x03", "\x03", "\x1c"].entries()) {
+    repl.child.stdin!.write(key);
+    await repl.waitForOutput(new RegExp(`(caught[^]*){${at + 1}}`));
+  }
+  const { code } = await run(["lock", "--try", "--endpoints", address, "a", "--", "true"]);
+  repl.child.stdin!.write("\n");
+  assert.deepEqual([code, await repl.exited], [EXIT.negative, 7]);
+
+  // A shell's background job ignores SIGINT, and timeout(1) leaves the terminal's process group.
+  for (const [script, status] of [
+    [`${JOB} & wait`, 130],
+    [`exec timeout 120 ${JOB}`, 143],
+  ] as const) {
+    const batch = startInTerminal("b", script);
+    const [, job] = await batch.waitForOutput(/job (\d+)\s/);
+    batch.child.stdin!.write("\x03");
+    assert.deepEqual([await batch.exited, stateOf(Number(job))], [status, undefined]);
+  }
 });
