@@ -3,6 +3,7 @@ import { FairQueue } from "../client/auth/fair-queue.ts";
 import { auditDenial } from "../engine/audit/audited-calls.ts";
 import type { Engine } from "../engine/engine.ts";
 import { internalsOf } from "../engine/engine-internals.ts";
+import { LOCK_STATE_SEGMENT, RESERVED_SEGMENT } from "../core/feature-keys.ts";
 import { EngineError, invalidArgument } from "../errors.ts";
 import { RETRY_AFTER_QUEUE_MS } from "../host/limits.ts";
 import { CLUSTER_CALLS } from "./calls/cluster.ts";
@@ -95,7 +96,7 @@ export class DashboardService {
       if (!call.isWrite) signal.throwIfAborted();
       exchange.respond(200, RESULT_HEADERS, JSON.stringify(result ?? {}));
     } catch (error) {
-      if (!signal.aborted) throw error;
+      if (!signal.aborted) throw withoutInternalKey(error, params);
       const details = { timeoutMs: DASHBOARD_CALL_TIMEOUT_MS, waitedFor: "queue" } as const;
       const outcome = { mayHaveApplied: call.isWrite };
       throw new EngineError("TIMEOUT", "the request took too long; choose a narrower prefix", details, outcome);
@@ -103,4 +104,16 @@ export class DashboardService {
       deadline.cancel();
     }
   }
+}
+
+/** A denial names the keys in which a queue, cache or other feature is stored. The user knows it only by its name. */
+function withoutInternalKey(error: unknown, params: CallParams<"name" | "namespace">): unknown {
+  if (!EngineError.is(error, "PERMISSION_DENIED")) return error;
+  const isInternal = [RESERVED_SEGMENT, LOCK_STATE_SEGMENT].some((segment) => error.message.includes(segment));
+  const name = isInternal ? params.optional("text", "name") : undefined;
+  if (name === undefined) return error;
+  const namespace = params.optional("text", "namespace");
+  const target = `"${name}"${namespace ? ` in the namespace "${namespace}"` : ""}`;
+  const message = `permission denied: user has no ${error.details.access} access to ${target}`;
+  return new EngineError("PERMISSION_DENIED", message, error.details, { cause: error });
 }

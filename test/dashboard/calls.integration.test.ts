@@ -275,6 +275,17 @@ test("authorize fails closed, and can limit a user to roles", async (context) =>
       });
 });
 
+test("a denial names the queue or cache that the user has opened, and a wrong grant says what to return", async (context) => {
+  const engine = await openMemoryEngine(context);
+  const mount = (grant: unknown) => listen(context, createDashboardHandler(engine, { authorize: () => grant as DashboardGrant }));
+  const url = await mount({ ...ANN, roles: [] });
+  for (const name of ["queue", "pauseQueue", "clearCache", "heaviestKeys"]) {
+    const { body } = await post(url, name, { name: "orders", namespace: "shop/", isPaused: true });
+    assert.match(JSON.parse(body).error, /no (?:read|write) access to "orders" in the namespace "shop\/"$/, name);
+  }
+  assert.match((await post(await mount(true), "session")).body, /must return false or \{ user: string, access/);
+});
+
 test("malformed parameters get a typed error, and stalled calls do not lock other users out", async (context) => {
   const engine = await openMemoryEngine(context);
   const url = await listen(
