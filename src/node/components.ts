@@ -143,7 +143,7 @@ export function createComponents(context: NodeContext, host: ComponentHost): Com
   const fullDisk = new FullDisk(context, { snapshots, write });
   const priorities = new LeaderPriorities(context);
   const timeMarks = new TimeMarks(context);
-  const status = new StatusReporter(context, { quota, spaceAlarms, membership, reads, snapshots, now });
+  const status = new StatusReporter(context, { quota, spaceAlarms, membership, reads, snapshots, exclusions, now });
   const applier = new Applier(context, {
     proposals,
     reads,

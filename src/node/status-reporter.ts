@@ -42,6 +42,7 @@ interface StatusSources {
   /** Returns the node's clock in the current iteration. */
   readonly now: () => number;
   readonly reads: { readonly hasCaughtUp: boolean };
+  readonly exclusions: { isInMaintenance(member: MemberId): boolean };
   readonly snapshots: { readonly lacksSpace: boolean };
 }
 
@@ -106,7 +107,7 @@ export class StatusReporter {
     const corruptMembers = membership.divergedMembers;
     const peerProblems = membership.peerProblems.messages;
     const { alivePeers, downPeers, silentPeers, hasTriedPeers } = membership.reportedLiveness;
-    const isExcluded = raft?.isExcludedFromLeadership(raft.id) === true;
+    const isInMaintenance = raft !== undefined && this.#sources.exclusions.isInMaintenance(raft.id);
     const { kv } = this.#context.state;
     const isAuthEnabled = kv.authStore.isEnabled;
     const { requests: ledgerRequests, problem: ledgerProblem } = membership.ledger;
@@ -135,7 +136,7 @@ export class StatusReporter {
     inputs.observe(alivePeers);
     inputs.observe(downPeers);
     inputs.observe(silentPeers);
-    inputs.observe(isExcluded);
+    inputs.observe(isInMaintenance);
     inputs.observe(hasTriedPeers);
     inputs.observe(isAuthEnabled);
     inputs.observe(ledgerRequests);
@@ -191,7 +192,7 @@ export class StatusReporter {
       unreachableMembers: membership.peerProblems.unreachable,
       ...(downPeers.length === 0 ? {} : { downPeers }),
       ...(silentPeers.length === 0 ? {} : { silentPeers }),
-      ...(isExcluded ? { isExcluded } : {}),
+      ...(isInMaintenance ? { isInMaintenance } : {}),
       electionTimeoutMs: options.electionTimeoutMs,
       isAuthEnabled,
       ...(raft?.configuration.isSealed === true ? { isSealed: true } : {}),

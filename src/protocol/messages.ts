@@ -179,7 +179,12 @@ export type ToNode =
       readonly peerPortWarning?: string | undefined;
     }
   /** Transfers leadership. If `to` is undefined, the target is the member with the most up-to-date log. */
-  | (TimedCall & { readonly kind: "moveLeader"; readonly to: string | undefined; readonly isAutomatic?: true })
+  | (TimedCall & {
+      readonly kind: "moveLeader";
+      readonly to: string | undefined;
+      readonly isAutomatic?: true;
+      readonly isTakeover?: true;
+    })
   /**
    * Asks the leader to remove, promote or demote a member, or to raise the feature level. The node
    * replaces level 0 with the newest that any member supports.
@@ -361,8 +366,8 @@ export interface NodeStatus {
   readonly downPeers?: readonly string[];
   /** On a leader, the peers that it has not heard from for an election timeout. Unlike `members.alive`, without hysteresis. */
   readonly silentPeers?: readonly string[] | undefined;
-  /** Set while the leadership stays away from this member, because it has been moved from here on request. */
-  readonly isExcluded?: true | undefined;
+  /** Set while the leadership stays away from this member, because an operator has moved it from here. */
+  readonly isInMaintenance?: true | undefined;
   /** Absent for a remote client. */
   readonly electionTimeoutMs?: number | undefined;
   /** Whether auth is enabled, as far as this member has applied the log. Not used for authorization. */

@@ -298,7 +298,13 @@ test("node frames are decoded", () => {
     attempt: 0,
   });
   assert.deepEqual(announceFrame.decode(example("announce"))?.addresses, ["http://a:1", "http://b:2"]);
-  assert.deepEqual(moveLeaderFrame.decode(example("move leader")), { term: 3, bootId: 0x01020304, request: 1, to: MEMBER_B });
+  assert.deepEqual(moveLeaderFrame.decode(example("move leader")), {
+    term: 3,
+    bootId: 0x01020304,
+    request: 1,
+    isTakeover: undefined,
+    to: MEMBER_B,
+  });
   const response = { term: 3, bootId: 0x01020304, request: 1, outcome: "lagging" };
   assert.deepEqual(moveLeaderResponseFrame.decode(example("move leader response")), response);
   assert.deepEqual(fullDiskFrame.decode(example("full disk")), { shortage: "disk", usedBytes: 65_536 });

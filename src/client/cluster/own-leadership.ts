@@ -43,6 +43,12 @@ export class OwnLeadership {
     };
   }
 
+  /** Moves the leadership to this member. Unlike an operator's move, that does not put the old leader in maintenance. */
+  async takeOver(): Promise<void> {
+    const call = { kind: "moveLeader", to: this.#status().memberId, isTakeover: true } as const;
+    await this.#context.request(this.#context.checkCall(), call, true);
+  }
+
   #keepAlive(term: number, ttlMs: number): FollowedTerm {
     const { calls, isClosed } = this.#context;
     const followed = { call: calls.newId(), deadline: new LeaseDeadline(), handles: 0 };

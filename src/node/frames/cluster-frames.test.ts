@@ -24,7 +24,13 @@ test("every frame round-trips", async () => {
   );
   const plain = { noNullPrototype: true };
   const moves = fc.record(
-    { bootId: fc.nat(2 ** 31), term: number, request: number, to: fc.option(memberId, { nil: undefined }) },
+    {
+      bootId: fc.nat(2 ** 31),
+      term: number,
+      request: number,
+      to: fc.option(memberId, { nil: undefined }),
+      isTakeover: fc.constantFrom(true as const, undefined),
+    },
     plain,
   );
   await fc.assert(

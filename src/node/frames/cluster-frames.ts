@@ -24,6 +24,8 @@ export interface MoveLeaderFrame {
   readonly term: number;
   readonly request: number;
   readonly to: MemberId | undefined;
+  /** Set if a follower asks on behalf of whileLeader(), and not of an operator. */
+  readonly isTakeover?: true | undefined;
 }
 
 export const MOVE_OUTCOMES = ["started", "unknown", "learner", "unreachable", "lagging", "noCandidate"] as const;
@@ -54,11 +56,13 @@ export const announceFrame: JsonFrame<{ readonly addresses: readonly string[] }>
   addresses: areClientAddresses,
 });
 
+const isAbsentOrTrue = isAbsentOr(isOneOf([true] as const));
 const MOVE_CALL = { bootId: isCount, term: isCount, request: isCount };
 
 export const moveLeaderFrame: JsonFrame<MoveLeaderFrame> = jsonFrame(FRAME_MOVE_LEADER, {
   ...MOVE_CALL,
   to: isAbsentOr(isMemberId),
+  isTakeover: isAbsentOrTrue,
 });
 
 export const moveLeaderResponseFrame: JsonFrame<MoveLeaderResponseFrame> = jsonFrame(FRAME_MOVE_LEADER_RESPONSE, {
@@ -88,9 +92,10 @@ export const priorityFrame: JsonFrame<{ readonly priority: number }> = jsonFrame
   priority: (value): value is number => isCount(value) && value <= LEADER_PRIORITY_MAX,
 });
 
-interface Exclusion {
+export interface Exclusion {
   readonly id: MemberId;
   readonly untilMs: number;
+  readonly isTakeover?: true | undefined;
 }
 
 /** The members that should not lead, as of the move at `atMs`. Times are on the lease clock. */
@@ -100,8 +105,8 @@ export interface ExclusionsFrame {
 }
 
 function isExclusion(value: unknown): value is Exclusion {
-  const { id, untilMs } = (value ?? {}) as Partial<Exclusion>;
-  return isMemberId(id) && isCount(untilMs);
+  const { id, untilMs, isTakeover } = (value ?? {}) as Partial<Exclusion>;
+  return isMemberId(id) && isCount(untilMs) && isAbsentOrTrue(isTakeover);
 }
 
 export const exclusionsFrame: JsonFrame<ExclusionsFrame> = jsonFrame(FRAME_EXCLUSIONS, {

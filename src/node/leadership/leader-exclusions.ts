@@ -1,5 +1,6 @@
 /**
- * Remembers the members from which an operator has moved the leadership, so that it stays away during their maintenance.
+ * Remembers the members from which an operator has moved the leadership, so that it stays away during their maintenance. It also
+ * stays away after a takeover by whileLeader(), but that member is not in maintenance, and may take the work back.
  *
  * The leader and its followers exchange the latest list, so it outlasts the restart of any member, but not of all at once.
  * An exclusion never costs availability: its member may win an election, and leader-priorities.ts then moves on.
@@ -8,7 +9,7 @@ import type { MemberId } from "../../core/raft/configuration.ts";
 import type { Raft } from "../../core/raft/raft.ts";
 import type { PolledComponent } from "../context/node-component.ts";
 import type { NodeContext } from "../context/node-context.ts";
-import { exclusionsFrame, type ExclusionsFrame } from "../frames/cluster-frames.ts";
+import { exclusionsFrame, type Exclusion, type ExclusionsFrame } from "../frames/cluster-frames.ts";
 
 export const LEADER_EXCLUSION_MS = 3_600_000;
 
@@ -22,11 +23,22 @@ export class LeaderExclusions implements PolledComponent {
   }
 
   /** Records that this leader has begun a transfer on request. That also ends the exclusion of its target. */
-  onMove(raft: Raft, to: MemberId): void {
+  onMove(raft: Raft, to: MemberId, isTakeover: true | undefined): void {
     const atMs = Math.max(raft.leaseClock(), this.#list.atMs + 1);
     const kept = this.#list.exclusions.filter(({ id }) => id !== to && id !== raft.id);
-    this.#adopt(raft, { atMs, exclusions: [...kept, { id: raft.id, untilMs: atMs + LEADER_EXCLUSION_MS }] });
+    const added = { id: raft.id, untilMs: atMs + LEADER_EXCLUSION_MS, isTakeover };
+    // A takeover neither ends nor extends a maintenance.
+    const own = (isTakeover && this.#findMaintenance(raft.id)) ?? added;
+    this.#adopt(raft, { atMs, exclusions: [...kept, own] });
     this.#send(raft);
+  }
+
+  isInMaintenance(member: MemberId): boolean {
+    return this.#findMaintenance(member) !== undefined;
+  }
+
+  #findMaintenance(member: MemberId): Exclusion | undefined {
+    return this.#list.exclusions.find(({ id, isTakeover }) => id === member && isTakeover === undefined);
   }
 
   onExclusions(frame: Uint8Array, raft: Raft): void {

@@ -30,6 +30,7 @@ interface Transfer {
   readonly to: MemberId | undefined;
   /** Set if the engine itself has asked, which does not exclude the old leader. */
   readonly isAutomatic: boolean;
+  readonly isTakeover: true | undefined;
   readonly timeoutMs: number;
   readonly deadline: number;
   /** The leader when this request was first processed. */
@@ -78,7 +79,7 @@ export class LeadershipTransfers implements PolledComponent, PendingCalls {
     this.#context = context;
   }
 
-  add({ call, to, timeoutMs, isAutomatic }: Call<"moveLeader">, now: number): void {
+  add({ call, to, timeoutMs, isAutomatic, isTakeover }: Call<"moveLeader">, now: number): void {
     if (this.#transfers.size >= LEADER_TRANSFERS_MAX) {
       const { electionTimeoutMs } = this.#context.options;
       const message = `too many pending leadership transfers (limit ${LEADER_TRANSFERS_MAX})`;
@@ -87,6 +88,7 @@ export class LeadershipTransfers implements PolledComponent, PendingCalls {
     this.#transfers.set(call, {
       to,
       isAutomatic: isAutomatic === true,
+      isTakeover,
       timeoutMs,
       deadline: now + timeoutMs,
       from: undefined,
@@ -136,11 +138,12 @@ export class LeadershipTransfers implements PolledComponent, PendingCalls {
     transfer.requestedTerm = raft.term;
     transfer.retryAt = now + options.heartbeatMs;
     if (leader === raft.id) {
-      const outcome = startTransfer(raft, transfer.to, transfer.isAutomatic ? undefined : this.#exclusions);
+      const outcome = startTransfer(raft, transfer, transfer.isAutomatic ? undefined : this.#exclusions);
       if (outcome !== undefined) this.#onOutcome(call, transfer, outcome, now);
     } else {
       transfer.wasRequested = true;
-      send(leader, "urgent", moveLeaderFrame.encode({ bootId, term: raft.term, request: call, to: transfer.to }));
+      const { to, isTakeover } = transfer;
+      send(leader, "urgent", moveLeaderFrame.encode({ bootId, term: raft.term, request: call, to, isTakeover }));
     }
   }
 
@@ -180,7 +183,7 @@ export class LeadershipTransfers implements PolledComponent, PendingCalls {
     const outcome =
       isSameBoot && request === previous.moveRequest.request
         ? previous.outcome
-        : startTransfer(raft, moveRequest.to, this.#exclusions);
+        : startTransfer(raft, moveRequest, this.#exclusions);
     if (outcome === undefined) return;
     this.#decisions.set(from, { moveRequest, outcome });
     this.#context.send(from, "urgent", moveLeaderResponseFrame.encode({ bootId, term, request, outcome }));
@@ -227,7 +230,11 @@ function isFulfilled({ to, from }: Transfer, leader: MemberId): boolean {
  * Starts a transfer on the leader. Returns undefined if it cannot decide yet or another transfer is
  * in progress.
  */
-function startTransfer(raft: Raft, to: MemberId | undefined, exclusions: LeaderExclusions | undefined): MoveOutcome | undefined {
+function startTransfer(
+  raft: Raft,
+  { to, isTakeover }: Pick<MoveLeaderFrame, "to" | "isTakeover">,
+  exclusions: LeaderExclusions | undefined,
+): MoveOutcome | undefined {
   if (!raft.ready || to === raft.id) return undefined;
   const { members, incoming } = raft.configuration;
   if (to !== undefined && !incoming.includes(to)) return members.some(({ id }) => id === to) ? "learner" : "unknown";
@@ -239,7 +246,7 @@ function startTransfer(raft: Raft, to: MemberId | undefined, exclusions: LeaderE
   // Right after an election, the leader does not yet know which entries this member has.
   if (target.matchIndex === 0) return undefined;
   if (raft.transferLeadership(target.id) !== undefined) return undefined;
-  exclusions?.onMove(raft, target.id);
+  exclusions?.onMove(raft, target.id, isTakeover);
   return "started";
 }
 

@@ -497,7 +497,7 @@ function notServing(): EngineError {
 
 function publicStatus(status: NodeStatus): NodeStatus {
   // Only whileLeader() needs these, which a remote client lacks.
-  const ofMember = { silentPeers: undefined, isExcluded: undefined, electionTimeoutMs: undefined };
+  const ofMember = { silentPeers: undefined, isInMaintenance: undefined, electionTimeoutMs: undefined };
   return { ...status, ...ofMember, caughtUpRevision: undefined, members: publicMembers(status.members) };
 }
 

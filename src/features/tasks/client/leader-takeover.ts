@@ -27,8 +27,6 @@ export class LeaderTakeover {
   readonly #name: string;
   #backoffMs = 0;
   #retryAt = 0;
-  /** Whether this member could not do the work when it last led, which is then why it has lost the leadership. */
-  #hasFailed = false;
   #lastTakeover: string | undefined;
   #failureLog: FailureLog | undefined;
 
@@ -38,10 +36,9 @@ export class LeaderTakeover {
     this.#name = name;
   }
 
-  /** Records how a run on this member has ended. */
-  onRunEnd(hasFailed: boolean): void {
-    this.#hasFailed = hasFailed;
-    if (hasFailed) this.#retryAt = this.#scope.host.clock.now() + Math.max(this.#backoffMs, TAKEOVER.backoffMsMin);
+  /** Records that this member could not do the work. */
+  onFailure(): void {
+    this.#retryAt = this.#scope.host.clock.now() + Math.max(this.#backoffMs, TAKEOVER.backoffMsMin);
   }
 
   /** Records that the work has run for a while on some member, so that its next failure is a new one. */
@@ -135,18 +132,17 @@ export class LeaderTakeover {
   }
 
   #mayTakeOver(): boolean {
-    const { role, isExcluded } = this.#status.node;
-    const isInMaintenance = isExcluded === true && !this.#hasFailed;
-    return role === "follower" && !isInMaintenance && this.#scope.host.clock.now() >= this.#retryAt;
+    const { role, isInMaintenance } = this.#status.node;
+    return role === "follower" && isInMaintenance !== true && this.#scope.host.clock.now() >= this.#retryAt;
   }
 
   async #takeOver(leader: LeaderInfo, problem: string): Promise<void> {
-    const { client, host } = this.#scope;
-    const { memberId, name } = this.#status.node;
+    const { host } = this.#scope;
+    const { name } = this.#status.node;
     // The function may start before the call has resolved.
     this.#lastTakeover = `${name} has taken the leadership, because the work ${problem}`;
     try {
-      await client.cluster.moveLeader(memberId);
+      await this.#status.ownLeadership.takeOver();
     } catch (error) {
       this.#lastTakeover = undefined;
       throw error;

@@ -2,6 +2,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { buildSimulator, type Edit } from "../../../../test/simulation/mutants/mutant-bundle.ts";
 import { unlessShort } from "../../../../test/support/depth.ts";
+import { OwnLeadership } from "../../../client/cluster/own-leadership.ts";
 import { Replicas } from "../../../client/test/replicas.ts";
 import { whenAborted } from "../../../client/test/wait-helpers.ts";
 import { scopeOf } from "../../../client/scope/scope.ts";
@@ -49,7 +50,7 @@ test("a takeover that the leader rejects is reported, and tried again", async (c
   const [follower] = sim.engines;
   const reason = "it has not caught up";
   const reject = () => Promise.reject(new EngineError("REJECTED", reason, { reason }));
-  context.mock.method(follower.cluster, "moveLeader", reject, { times: 1 });
+  context.mock.method(OwnLeadership.prototype, "takeOver", reject, { times: 1 });
   const warnings: string[] = [];
   Object.assign(scopeOf(follower).host, { log: ({ message }: { message: string }) => warnings.push(message) });
   const work = follower.whileLeader("job", () => {});

@@ -52,7 +52,7 @@ export function startLeaderTask(
       hasFailed = false;
     } finally {
       const { reason } = context.signal;
-      takeover.onRunEnd(EngineError.is(reason, "LOST") ? reason.details.resource !== "leadership" : hasFailed);
+      if (EngineError.is(reason, "LOST") ? reason.details.resource !== "leadership" : hasFailed) takeover.onFailure();
       stable.cancel();
       leadership.release();
     }

@@ -6,6 +6,7 @@ import { whenAborted } from "../../../client/test/wait-helpers.ts";
 import { diagnose } from "../../../doctor/diagnose.ts";
 import type { Engine } from "../../../engine/engine.ts";
 import type { LockContext } from "../../locks/api.ts";
+import { TAKEOVER } from "../limits.ts";
 
 /** How long Linux tries to connect to a host that drops its packets. */
 const CONNECT_TIMEOUT_MS = 127_000;
@@ -199,6 +200,30 @@ const SCENARIOS = {
     await sim.advance(600_000);
     const members = starts.filter((member, at) => member !== starts[at - 1]);
     assert.deepEqual(members.toSorted(), ["n1", "n2", "n3"], "the leadership does not flap");
+  },
+
+  "a member that has lost the work to a takeover can take it back once it runs it": async (context) => {
+    const sim = await Replicas.open(context);
+    const [first, , third] = sim.engines;
+    const early = first.whileLeader("tasks/lead", () => {});
+    await sim.advance(10_000);
+    const late = third.whileLeader("tasks/lead", () => {});
+    await sim.advance(30_000);
+    assert.deepEqual([early.state, late.state], ["running", "waiting"]);
+    await sim.wait(early.close());
+    await sim.advance(10_000);
+    assert.equal(late.state, "running", "the work has moved");
+  },
+
+  "a member in maintenance takes nothing over, also if its work was failing": async (context) => {
+    const sim = await Replicas.open(context);
+    const [first, , third] = sim.engines;
+    third.whileLeader("tasks/lead", { onError: () => {} }, () => Promise.reject(new Error("no database")));
+    await sim.advance(2_000);
+    await sim.wait(third.cluster.moveLeader(first.memberId));
+    const { term } = third.leader()!;
+    await sim.advance(TAKEOVER.backoffMsMin + 20_000);
+    assert.equal(first.leader()?.term, term, "the leadership has stayed");
   },
 } satisfies Record<string, (context: TestContext) => Promise<void>>;
 
