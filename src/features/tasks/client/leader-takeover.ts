@@ -100,7 +100,7 @@ export class LeaderTakeover {
     return `does not run on ${leader.name}, whose application hangs or has not called whileLeader()`;
   }
 
-  /** Resolves with true once the holder has gone or failed or, without one, once there is one. Resolves with false after a while. */
+  /** Resolves with true once the holder has gone or failed or, without one, once there is one, and with false after a while. */
   async #waitForChange(holder: KeyValue | undefined, revision: Revision, until: Cancellation): Promise<boolean> {
     const { client, host } = this.#scope;
     const wait = new Cancellation();
