@@ -37,6 +37,9 @@ test("a key is stored as it was typed, and its dialogs and history follow other 
   await dashboard.go("keys");
   await dashboard.click("New key");
   await dialog.getByLabel("Key").fill(key);
+  // The browser's Back button.
+  await page.evaluate("new Promise((resolve) => addEventListener('hashchange', resolve, history.back()))");
+  assert.equal(await dialog.getByLabel("Key").inputValue(), key);
   await dashboard.confirm("Save");
   assert.ok(await engine.get(key));
 

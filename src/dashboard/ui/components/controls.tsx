@@ -12,9 +12,8 @@ import { Notice, type Children, LinkButton, Button } from "./layout.tsx";
 export const dialog = new Store<ComponentChildren>(undefined);
 /** What the user has typed into it. It outlasts the dialog's components, which an expired login removes. */
 const drafts = new Map<string, string>();
-const hasUnsavedEdit = () => document.querySelector('[data-unsaved="true"]') !== null;
-addEventListener("hashchange", () => hasUnsavedEdit() || closeDialog());
-addEventListener("beforeunload", (event) => void ((hasUnsavedEdit() || drafts.size > 0) && event.preventDefault()));
+addEventListener("hashchange", () => drafts.size > 0 || closeDialog());
+addEventListener("beforeunload", (event) => void (drafts.size > 0 && event.preventDefault()));
 // The second click of a double click may hit whatever the first has moved under the pointer.
 addEventListener("click", (event) => event.detail > 1 && (event.target as Element).closest("button") && swallow(event), true);
 
@@ -39,7 +38,7 @@ export function resumeDialog(user: string | undefined): void {
   dialogUser = user;
 }
 
-/** Like useState(), for the text of a dialog's field. */
+/** Like useState(), for the text of a dialog's field. While that differs from the original, navigating keeps the dialog. */
 export function useDraft(field: string, original: string): readonly [text: string, setText: (text: string) => void] {
   const [text, setText] = useState(drafts.get(field) ?? original);
   const update = (next: string) => {
@@ -99,13 +98,12 @@ export const Field = ({ label, ...input }: { label: string } & ComponentProps<"i
   </label>
 );
 
-type EditorProps = Record<"label" | "original" | "text", string> & { onEdit: (text: string) => void; rows?: number };
+type EditorProps = Record<"label" | "text", string> & { onEdit: (text: string) => void; rows?: number };
 
-/** While the text differs from the original, navigating does not close its dialog. */
-export const Editor = ({ label, original, text, onEdit, rows = 12 }: EditorProps) => (
+export const Editor = ({ label, text, onEdit, rows = 12 }: EditorProps) => (
   <label>
     {label}
-    <textarea data-unsaved={text !== original} class="mono" rows={rows} spellcheck={false} {...bindText(text, onEdit)} />
+    <textarea class="mono" rows={rows} spellcheck={false} {...bindText(text, onEdit)} />
   </label>
 );
 

@@ -77,7 +77,7 @@ export function EditDialog({ name, stored }: { name: ByteString; stored?: Json<S
           byte
         </label>
       )}
-      <Editor label={valueLabel} original={original.text} text={text} onEdit={setText} rows={conflict ? 6 : 12} />
+      <Editor label={valueLabel} text={text} onEdit={setText} rows={conflict ? 6 : 12} />
       {isJson && (
         <div>
           <Button onClick={() => setText(indentJson(text))}>Format JSON</Button>

@@ -79,7 +79,7 @@ function EditPayloadDialog({ queue, job: { id, fingerprint, values } }: JobProps
       <p>
         This replaces the job's payload, and discards its progress and errors. No schema checks it until a worker runs the job.
       </p>
-      <Editor label="Payload" original={original} text={text} onEdit={setText} />
+      <Editor label="Payload" text={text} onEdit={setText} />
       {!isJson && <Notice tone="warn">The payload is not valid JSON.</Notice>}
     </Dialog>
   );
