@@ -38,6 +38,9 @@ export interface ErrorDetails {
    * - `unsealed`: From `close()`: the last member has closed, but failed to seal the backup
    *   (docs/discovery.md#scaling-to-zero), that is, to mark it as complete. Start a member with its data
    *   directory. `mayHaveApplied` is set, because a late request may still complete the seal.
+   * - `notLeft`: From `close({ leave: true })`: the engine has closed, but its member may still belong to the cluster. Keep its
+   *   data directory, and either start it again or remove it (docs/cluster.md#remove-a-member). `mayHaveApplied` is set if
+   *   the removal may still commit.
    *
    * A state machine (docs/state-machines.md#when-copies-diverge) that has diverged in this process
    * rejects its calls with the reason `corrupt`, until it has reloaded.
@@ -58,7 +61,16 @@ export interface ErrorDetails {
    *   one.
    */
   UNAVAILABLE: {
-    readonly reason: "noLeader" | "noQuorum" | "noEndpoint" | "starting" | "failed" | "removed" | "corrupt" | "unsealed";
+    readonly reason:
+      | "noLeader"
+      | "noQuorum"
+      | "noEndpoint"
+      | "starting"
+      | "failed"
+      | "removed"
+      | "corrupt"
+      | "unsealed"
+      | "notLeft";
     readonly leader?: string;
   };
   /**
@@ -477,7 +489,7 @@ export class EngineError<C extends ErrorCode = ErrorCode> extends Error {
   get isRetryable(): boolean {
     const error = this as AnyEngineError;
     if (error.mayHaveApplied) return false;
-    if (error.code === "UNAVAILABLE") return error.details.reason !== "failed" && error.details.reason !== "removed";
+    if (error.code === "UNAVAILABLE") return !["failed", "removed", "notLeft"].includes(error.details.reason);
     return error.code === "OVERLOADED" ? error.details.retryAfterMs > 0 : error.code === "TIMEOUT";
   }
 

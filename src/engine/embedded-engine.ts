@@ -3,6 +3,7 @@
  * memory, authorization, the audit log, certificates and metrics. Its port decides where the node runs, and stops it.
  */
 import { defaultLeaseTtlMs } from "../client/settings.ts";
+import { EngineError } from "../errors.ts";
 import type { Clock } from "../host/time/clock.ts";
 import { createNodeRandom } from "../host/node-random.ts";
 import type { Random } from "../host/random.ts";
@@ -46,6 +47,7 @@ import { loadReadBackup } from "./lazy-imports.ts";
 import { featureMetrics, type ScrapedMetrics } from "./feature-metrics.ts";
 import { THREAD_REPORT_INTERVAL_MS } from "./limits.ts";
 import type { EnginePort } from "../member/engine-port.ts";
+import { notLeftError } from "../member/member-stop.ts";
 import { leaveCluster } from "../member/running-node.ts";
 import { receiveSharedMemory } from "../member/shared-memory.ts";
 
@@ -73,7 +75,7 @@ export class EmbeddedEngine extends NodeClient implements Engine {
   readonly #certificates: CertificateManager;
   readonly #scope: Scope;
   readonly #port: EnginePort;
-  #closing: Promise<void> | undefined;
+  #closing: { readonly leave: boolean | undefined; readonly done: Promise<void> } | undefined;
 
   constructor(port: EnginePort, clock: Clock, settings: EngineSettings, random: Random, opened: Opened) {
     const core = new ClientCore({
@@ -212,7 +214,15 @@ export class EmbeddedEngine extends NodeClient implements Engine {
     checkFlag(options.leave, "leave");
     if (--this.#scope.references > 0) return;
     const featuresClosed = this.#scope.close(options);
-    await (this.#closing ??= this.#core.context.processRef.retainUntil(this.#close(featuresClosed, options)));
+    const { leave } = options;
+    this.#closing ??= { leave, done: this.#core.context.processRef.retainUntil(this.#close(featuresClosed, options)) };
+    try {
+      await this.#closing.done;
+    } catch (error) {
+      // A failure to leave concerns only the calls that asked for it, and not the end of an `await using` block.
+      if (leave === true || !EngineError.is(error, "UNAVAILABLE") || error.details.reason !== "notLeft") throw error;
+    }
+    if (leave === true && this.#closing.leave !== true) throw notLeftError("an earlier close() did not ask for that", true);
   }
 
   async #close(featuresClosed: Promise<void>, { leave }: EngineCloseOptions): Promise<void> {
@@ -233,8 +243,11 @@ export class EmbeddedEngine extends NodeClient implements Engine {
   async #closeNode(leave: boolean | undefined, timeoutMs: number): Promise<void> {
     const { context, lifecycle } = this.#core;
     const endsAt = context.clock.now() + timeoutMs;
-    if (leave === true) await leaveCluster(this.#core, timeoutMs / 2);
-    await lifecycle.close(Math.max(0, endsAt - context.clock.now()));
+    try {
+      if (leave === true) await leaveCluster(this.#core, timeoutMs / 2);
+    } finally {
+      await lifecycle.close(Math.max(0, endsAt - context.clock.now()));
+    }
   }
 }
 

@@ -84,16 +84,19 @@ export interface Engine extends Client, MemberFeatures {
    */
   onShutdown(target: ShutdownServer | ShutdownHandler): void;
   /**
-   * Shuts down gracefully, within `closeTimeoutMs`. Idempotent. Rejects only with INVALID_ARGUMENT, or if sealing fails.
+   * Shuts down gracefully, within `closeTimeoutMs`. Idempotent. Rejects only with INVALID_ARGUMENT, or if leaving or
+   * sealing fails.
    *
    * First it closes background work and locks, as `Client.close` describes. Then it transfers leadership,
    * ends watches, and rejects pending calls with CLOSED, so await or handle those.
    *
-   * With `leave`, the member first leaves the cluster permanently. If
-   * the others would lose quorum, it stays a member and logs why. It can rejoin with the same directory only with
-   * `ifWiped: "replace"`. Of several processes that share the directory, only the last to close leaves.
+   * With `leave: true`, the member first leaves the cluster permanently. If it cannot, for example because it is the only voter
+   * or the others would lose quorum, the engine still closes, and close() rejects with UNAVAILABLE (`notLeft`).
+   * A member that has left can rejoin with the same directory only with `ifWiped: "replace"`.
+   * Of several processes that share the directory, only the last to close leaves.
    *
-   * With `discovery`, `leave` defaults to true, the directory can be reused, and the last replica seals the backup.
+   * With `discovery`, a replica leaves by default, and then only logs a failure. Its directory can be reused.
+   * The last replica seals the backup.
    * If it fails to, the engine still closes, and close() rejects with UNAVAILABLE (`unsealed`).
    * The next start then needs this directory.
    */

@@ -7,6 +7,7 @@
  *
  * The steps yield whenever they must wait. close() then awaits a promise, and an exit blocks while other threads do the work.
  */
+import { EngineError, messageOf } from "../errors.ts";
 import type { NodePort } from "../protocol/messages.ts";
 import type { Succession } from "../protocol/succession.ts";
 
@@ -65,4 +66,12 @@ export async function awaitSteps(steps: StopSteps<Promise<unknown>>): Promise<vo
       () => steps.next(),
       (error: unknown) => steps.throw(error),
     );
+}
+
+/** The error of a close() that was asked to leave the cluster, and is not known to have. `cause` is an error or a phrase. */
+export function notLeftError(cause: unknown, mayHaveApplied: boolean): EngineError {
+  const message =
+    `the member has stopped without leaving its cluster: ${messageOf(cause)}. ` +
+    "Keep its data directory, and start it again or run `d-engine member remove`";
+  return new EngineError("UNAVAILABLE", message, { reason: "notLeft" }, { mayHaveApplied });
 }

@@ -21,7 +21,7 @@ import { CALL_IDS_PER_THREAD } from "../protocol/call-ids.ts";
 import type { FromNode, NodePort, Opened } from "../protocol/messages.ts";
 import type { StopRequest } from "./engine-port.ts";
 import { SUCCESSOR_POLL_MS } from "./limits.ts";
-import { awaitSteps, stopNode, SUCCESSOR_SKEW_MS, type StopSteps } from "./member-stop.ts";
+import { awaitSteps, notLeftError, stopNode, SUCCESSOR_SKEW_MS, type StopSteps } from "./member-stop.ts";
 import { NodeClient, openNodeClient } from "./node-client.ts";
 import { receiveSharedMemory } from "./shared-memory.ts";
 
@@ -38,8 +38,11 @@ export interface Departure {
   /** Called when the member begins to stop, which may be a grace period before leave(). */
   onClosing(): void;
   onRemoved(): void;
-  /** Rejects with UNAVAILABLE if this is the last replica and it has failed to seal the backup. */
-  leave(timeoutMs: number): Promise<void>;
+  /**
+   * Resolves with the reason if the other replicas may still count on this one. Rejects with UNAVAILABLE if this is the last
+   * replica and it has failed to seal the backup.
+   */
+  leave(timeoutMs: number): Promise<string | undefined>;
   /** Returns the plan for an ExitNotice, or undefined if the cluster does not depend on this member's departure. */
   planExit(): unknown;
   /** Returns the warning, if any, for a plan that the backup thread has not carried out. */
@@ -171,10 +174,13 @@ export class RunningNode extends NodeClient {
 
   /** Idempotent. Rejects like Engine.close. */
   close(request: StopRequest = {}): Promise<void> {
+    // A node that closed to be reopened has stayed a member.
+    if (request.leave === true && this.#closing !== undefined && this.#staysMember === true && this.dismissal === undefined)
+      return this.#closing.then(() => Promise.reject(notLeftError("it was not running", false)));
     return (this.#closing ??= this.context.processRef.retainUntil(this.#close(request)));
   }
 
-  #close({ leave = this.departure !== undefined, deadline, closeClient }: StopRequest): Promise<void> {
+  #close({ leave, deadline, closeClient }: StopRequest): Promise<void> {
     const { port, departure, backup } = this;
     const { context, lifecycle } = this.#core;
     const { clock } = context;
@@ -199,13 +205,18 @@ export class RunningNode extends NodeClient {
     return awaitSteps(steps);
   }
 
-  *#depart(leave: boolean, remainingMs: () => number): StopSteps<Promise<unknown>> {
+  /** A replica leaves by default, and then only logs a failure, as it would after a signal. */
+  *#depart(requested: boolean | undefined, remainingMs: () => number): StopSteps<Promise<unknown>> {
+    const leave = requested ?? this.departure !== undefined;
     const stopMs = Math.min(NODE_STOP_MS_MAX, this.context.settings.closeTimeoutMs / 10);
     this.status.isLeaving = leave;
-    if (leave && this.departure !== undefined) yield this.departure.leave(Math.max(0, remainingMs() - stopMs));
+    let failure: string | undefined;
+    if (leave && this.departure !== undefined)
+      yield this.departure.leave(Math.max(0, remainingMs() - stopMs)).then((reason) => (failure = reason));
     // A sealed cluster needs no flush: sealing has already flushed the backup, or has timed out.
     if (this.backup !== undefined && this.status.node.isSealed !== true) yield this.#flushBackup(this.backup, remainingMs() / 2);
     if (leave && this.departure === undefined) yield leaveCluster(this.#core, remainingMs() / 2);
+    if (requested === true && failure !== undefined) throw notLeftError(failure, true);
   }
 
   /** Uploads the last writes, and verifies the chain. */
@@ -221,14 +232,15 @@ export class RunningNode extends NodeClient {
   }
 }
 
-/** Removes a member without discovery from its cluster. A failure is only logged. */
-export async function leaveCluster({ context, status, lifecycle }: ClientCore, timeoutMs: number): Promise<void> {
+/** Removes a member without discovery from its cluster. Rejects with UNAVAILABLE unless the removal is known to be committed. */
+export async function leaveCluster({ context, status }: ClientCore, timeoutMs: number): Promise<void> {
   status.isLeaving = true;
   try {
-    if (!lifecycle.isClosing) await context.calls.changeMember({ what: "remove", id: status.node.memberId }, timeoutMs).reply;
+    await context.calls.changeMember({ what: "remove", id: status.node.memberId }, timeoutMs).reply;
   } catch (error) {
     // The member often learns of its removal before the call returns.
-    if (EngineError.is(error, "UNAVAILABLE") && error.details.reason === "removed") return;
-    status.log("warn", "failed to leave the cluster", { reason: String(error) });
+    if (status.node.state.kind === "removed" || (EngineError.is(error, "UNAVAILABLE") && error.details.reason === "removed"))
+      return;
+    throw notLeftError(error, EngineError.is(error) && error.mayHaveApplied);
   }
 }

@@ -53,7 +53,7 @@ const SERVER_SETTINGS: readonly Setting[] = [
     "SUFFIX",
     "Suffix appended, after a dash, to the SRV record names _etcd-server and _etcd-server-ssl",
   ),
-  flag("leave-on-stop", "Leave the cluster when stopped by a signal, provided that the remaining members keep quorum"),
+  flag("leave-on-stop", "Leave the cluster when stopped by a signal, and exit with an error if that fails"),
   flag(
     "force-new-cluster",
     "Create a single-member cluster from this member's data, once, to recover from permanent quorum loss",

@@ -4,6 +4,7 @@
  */
 // oxlint-disable-next-line no-restricted-imports -- an exit cannot wait for another thread to look
 import { existsSync } from "node:fs";
+import { notLeftError } from "../member/member-stop.ts";
 import { dirname } from "node:path";
 import { assert } from "../core/assert.ts";
 import { TAKEOVER_WAIT_MS_MAX, TAKEOVER_WARNING_MS } from "../client/limits.ts";
@@ -211,7 +212,11 @@ export class ProcessPort extends ReconnectingPort implements EnginePort {
     if (this.#member !== undefined) return await this.#member.stop(request);
     // A takeover that has outlasted the deadline may still succeed.
     this.#takingOver?.then(() => this.#member?.stop(request)).catch(() => {}); // The member logs a failed seal.
-    if (!this.#isLeftInCharge || !this.#options.successor!.seals || request.leave === false) return;
+    if (!this.#isLeftInCharge || request.leave === false) return;
+    if (!this.#options.successor!.seals) {
+      if (request.leave === true) throw notLeftError("this process failed to take over the node within closeTimeoutMs", true);
+      return;
+    }
     const message =
       "failed to take over the node within closeTimeoutMs, so the backup may be unsealed; " +
       "keep this data directory and start a replica with it";

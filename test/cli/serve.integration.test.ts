@@ -697,8 +697,14 @@ test(
     await stop(third, "SIGTERM");
     assert.equal((await list()).length, 2);
     // The server restarts from the directory of a member that has left, which does not require --join.
-    third = start(2, "--if-wiped", "replace");
+    third = start(2, "--if-wiped", "replace", "--leave-on-stop");
     await third.waitForOutput(READY);
     assert.equal((await list()).length, 3);
+    while ((await list()).some((line) => line.includes("learner"))) await setTimeout(50);
+    // The first server would be no quorum without it.
+    await stop(second, "SIGTERM");
+    await stop(third, "SIGTERM");
+    await third.waitForOutput(/stopped without leaving its cluster/);
+    assert.notEqual(third.child.exitCode, 0);
   },
 );

@@ -21,7 +21,7 @@ export function createServeCommand({ run, fail }: Required<Pick<CliCommand, "run
         "a second one exits immediately. SIGHUP reloads certificates.",
       "With --discovery, a repeated SIGTERM is ignored, and these defaults differ: --name is derived from the host name,",
       "--peer-listen is 0.0.0.0:2380, --peer-replace-after is five election timeouts, --peer-remove-after is 10m,",
-      "--if-wiped is always replace, and --leave-on-stop is true.",
+      "--if-wiped is always replace, and a replica leaves when it stops, unless --leave-on-stop is false.",
     )
     .option("--config-file <file>", "Configuration file: TOML if the name ends in .toml, otherwise YAML")
     .addOption(new Option("--version").hideHelp())

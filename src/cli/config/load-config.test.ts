@@ -327,7 +327,7 @@ const EFFECTS: Readonly<
       peer?.replaceAfterMs ?? 0,
       leavesOnStop,
     ],
-    ["dns:app", "", "0.0.0.0:2380", 0, true],
+    ["dns:app", "", "0.0.0.0:2380", 0, undefined],
   ],
   "if-quorum-lost": [["--if-quorum-lost", "recover"], ({ engine }) => engine.ifQuorumLost, "recover"],
   "abandon-cluster": [["--abandon-cluster", "0123456789abcdef"], ({ engine }) => engine.abandonCluster, "0123456789abcdef"],

@@ -100,7 +100,6 @@ function applyDiscoveryDefaults(config: Map<string, ConfigEntry>): void {
     throw usageError(
       "discovery: an HTTP URL is not supported: d-engine does not use a discovery service. Use s3://BUCKET/PREFIX or dns:NAME",
     );
-  if (!config.has("leave-on-stop")) config.set("leave-on-stop", { value: true, source: DEFAULT_SOURCE });
   if (config.has("peer-listen")) return;
   if (!["peer-join-key", "peer-join-key-file", "peer-tls-cert-file"].some((name) => config.has(name)))
     throw usageError(

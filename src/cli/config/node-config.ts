@@ -29,8 +29,8 @@ export interface NodeConfig {
   readonly logOutputs: readonly string[];
   /** Whether the member must already have data. */
   readonly isExistingCluster: boolean;
-  /** Whether the member leaves its cluster when a signal stops it. */
-  readonly leavesOnStop: boolean;
+  /** Whether the member leaves its cluster when a signal stops it. Undefined is the default of `close()`. */
+  readonly leavesOnStop: boolean | undefined;
   /**
    * Whether to start a new single-member cluster from this member's data, unless that has already
    * been done.
@@ -101,7 +101,7 @@ export function buildNodeConfig(config: Config, isBootstrapped = false): NodeCon
     logFormat: settings.text("log-format") as NodeConfig["logFormat"],
     logOutputs: parseLogOutputs(settings),
     isExistingCluster,
-    leavesOnStop: settings.flag("leave-on-stop"),
+    leavesOnStop: settings.has("leave-on-stop") ? settings.flag("leave-on-stop") : undefined,
     forcesNewCluster: settings.flag("force-new-cluster"),
     members,
     selfSignedCertificates: [clientSelfSigned, peerSelfSigned].filter((request) => request !== undefined),

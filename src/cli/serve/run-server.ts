@@ -150,7 +150,8 @@ async function runServer(settings: NodeConfig, optionNames: OptionNames, log: Se
   }, SELF_SIGNED_RENEWAL_CHECK_MS);
   let server: Server | undefined;
   let metrics: MetricsListeners | undefined;
-  let leave = settings.leavesOnStop && settings.engine.discovery !== undefined;
+  // After a failure only a replica leaves, by default, so that a failure to leave does not hide the first one.
+  let leave: boolean | undefined = settings.leavesOnStop === false ? false : undefined;
   const closing = new AbortController();
   try {
     STANDALONE_ENGINES.add(engine);

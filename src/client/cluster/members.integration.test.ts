@@ -327,7 +327,7 @@ test("a learner replaces a voter in one step, and a member can leave on close", 
   await third.close({ leave: true });
   assert.equal(await roles(second), "voter");
   // The only voter cannot leave, but it still closes.
-  await second.close({ leave: true });
+  await assert.rejects(second.close({ leave: true }), { code: "UNAVAILABLE", details: { reason: "notLeft" } });
   assert.equal(second.state.kind, "closed");
 });
 

@@ -205,9 +205,9 @@ export class Replica implements Departure {
     return describeUnsealedExit(this.status, reason, this.#context);
   }
 
-  async leave(timeoutMs: number): Promise<void> {
-    if (this.#step("leave") !== "leave" || this.node.clusterId === "") return;
-    if (await this.#departure.leave(timeoutMs)) return;
+  async leave(timeoutMs: number): Promise<string | undefined> {
+    if (this.#step("leave") !== "leave" || this.node.clusterId === "") return undefined;
+    if (await this.#departure.leave(timeoutMs)) return undefined;
     const { settings } = this.node.context;
     const option = spellerOf(settings)("closeTimeoutMs");
     const reason =
@@ -228,6 +228,7 @@ export class Replica implements Departure {
       ? "the last replica is stopping without a sealed backup; the next start needs this data directory"
       : "failed to leave the cluster";
     this.node.status.log("warn", message, { reason });
+    return reason;
   }
 
   /** Completes the seal of an earlier process. See MemberDeparture.finishSeal(). */

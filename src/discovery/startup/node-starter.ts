@@ -131,10 +131,10 @@ export class NodeStarter {
       hasResigned = replica.hasResigned;
     } catch (error) {
       const isAborted = EngineError.is(error, "ABORTED");
-      await running.close({ leave: isAborted });
+      await running.close(isAborted ? {} : { leave: false });
       if (isAborted || directory.readIdentity()?.superseded === undefined) throw error;
     }
-    await running.close({ leave: hasResigned });
+    await running.close(hasResigned ? {} : { leave: false });
     const closed = directory.readIdentity();
     // This member's own leadership is no evidence that the cluster goes on without it.
     if (closed?.superseded !== undefined) this.#monitor.reset();
