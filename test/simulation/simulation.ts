@@ -319,6 +319,8 @@ class Simulation {
     const waiting = new Set(this.#queues === undefined ? this.#healthy() : []);
     for (const node of waiting) this.#finalWrite(node, () => waiting.delete(node));
     await this.#waitUntil("every member accepts a write", () => waiting.size === 0);
+    // A member that found damage meanwhile may be restarting.
+    await this.#waitUntil("all members are ready again", () => this.#healthy().every(isReady));
     await this.#waitUntil("every member knows the others' client addresses", this.#operator.stop(this.#healthy()));
   }
 
