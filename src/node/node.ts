@@ -685,7 +685,8 @@ export class Node {
     if (this.#phase === "failed") return this.#finish();
     if (this.#phase !== "open") return;
     this.#phase = "closing";
-    this.#shutdown = new GracefulShutdown(this.#iterationNow, timeoutMs, this.#context.options.electionTimeoutMs);
+    const { electionTimeoutMs } = this.#context.options;
+    this.#shutdown = new GracefulShutdown(this.#membership.handover, this.#iterationNow, timeoutMs, electionTimeoutMs);
   }
 
   #finish(): void {

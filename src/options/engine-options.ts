@@ -203,6 +203,9 @@ export interface EngineOptions {
    * vote, so containers need no volumes as long as a majority of members still have their disks.
    * "replace" also applies to a corrupt directory, whose files are moved to a subdirectory once a
    * quorum of the other members has admitted the replacement. With `discovery`, it is always "replace".
+   *
+   * With "replace", a closing member also gives up its vote if the running voters would otherwise be no majority
+   * (docs/cluster.md#stop-several-members).
    */
   readonly ifWiped?: "fail" | "replace" | undefined;
   /**

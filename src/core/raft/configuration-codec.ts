@@ -82,14 +82,15 @@ export function isFeatureLevel(value: unknown): value is number {
 }
 
 export function isMemberRecord(value: unknown): value is MemberRecord {
-  const { id, name, peerAddress, incarnation, clientAddresses, promotable, isAdded, isLeaving } = parsedFields(value);
+  const { id, name, peerAddress, incarnation, clientAddresses, promotable, isAdded, isLeaving, isStopped } = parsedFields(value);
   const isText = (text: unknown): text is string => typeof text === "string" && text.length <= MEMBER_TEXT_LENGTH_MAX;
   if (!isMemberId(id) || ![name, peerAddress, incarnation].every(isText)) return false;
   return (
     isListOf(clientAddresses, CLIENT_ADDRESSES_MAX, isText) &&
     typeof promotable === "boolean" &&
     isMark(isAdded) &&
-    isMark(isLeaving)
+    isMark(isLeaving) &&
+    isMark(isStopped)
   );
 }
 

@@ -33,6 +33,8 @@ export interface MemberRecord {
   readonly isAdded?: true;
   /** Set for a learner that is leaving. The leader removes it once it has stopped. */
   readonly isLeaving?: true;
+  /** Set for a promotable learner that gave up its vote to stop, and gets it back on its return. Feature level 2. */
+  readonly isStopped?: true;
 }
 
 /** A tiebreak without which some entries of this log would not be committed. */

@@ -55,6 +55,10 @@ export class LeaseClock {
     return Math.max(0, Math.floor(this.now(now) - this.#servedMs));
   }
 
+  sinceLastEntryMs(now: number): number {
+    return this.now(now) - this.#lastEntryMs;
+  }
+
   /**
    * Adopts the leader's reading.
    *

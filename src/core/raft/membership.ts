@@ -27,6 +27,16 @@ export function isJoint(configuration: Configuration): boolean {
 }
 
 /**
+ * Returns whether the voters would be no majority if the stopped members still voted. The leader then changes only the
+ * configuration, so that giving up a vote never lets a minority acknowledge a write.
+ */
+export function lacksVoters({ incoming, members }: Configuration): boolean {
+  // This runs for every proposal.
+  if (members.length < 2 * incoming.length) return false;
+  return members.filter(({ isStopped }) => isStopped === true).length >= incoming.length;
+}
+
+/**
  * Returns the configuration to append for a change, or a message explaining why it is rejected. The
  * result is joint if the voters differ, and final otherwise. A member's recorded incarnation never
  * changes, except that a learner recorded without one may be assigned one once. A new pair of voters
@@ -48,7 +58,9 @@ export function changeConfiguration(
     const { id } = member;
     if (!isMemberRecord(member)) return `the record of member ${String(id)} is too long or malformed`;
     if (recordsById.has(member.id)) return `duplicate record for member ${member.id}`;
-    recordsById.set(member.id, member);
+    // A stopped member that has its vote back, or is no longer to get it, is like any other.
+    const { isStopped: _, ...unmarked } = member;
+    recordsById.set(id, member.promotable && !change.voters.includes(id) ? member : unmarked);
   }
   if (recordsById.size !== ids.length || !ids.every((id) => recordsById.has(id))) return "each member needs exactly one record";
   for (const member of current.members) {

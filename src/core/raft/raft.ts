@@ -34,6 +34,7 @@ import type { ClockMark } from "./lease-clock.ts";
 import {
   changeAddresses,
   changeConfiguration,
+  lacksVoters,
   raiseFeatureLevel,
   requireClusterLease,
   sealConfiguration,
@@ -420,11 +421,12 @@ export class Raft {
    * accepted entry may exceed the byte limit, since a very large entry could otherwise never be
    * proposed.
    */
-  proposalRejection(): "notLeader" | "sealed" | "transferring" | "overloaded" | undefined {
+  proposalRejection(): "notLeader" | "sealed" | "transferring" | "lacksVoters" | "overloaded" | undefined {
     const state = this.#state;
     if (state.role !== "leader") return "notLeader";
     if (state.configuration.isSealed === true) return "sealed";
     if (state.transfer !== undefined) return "transferring";
+    if (lacksVoters(state.configuration)) return "lacksVoters";
     return state.log.unsettledBytes >= state.limits.maxUncommittedBytes ? "overloaded" : undefined;
   }
 
@@ -546,6 +548,8 @@ export class Raft {
 
   #appendChange(next: Configuration | string): string | undefined {
     if (typeof next === "string") return next;
+    // The entry would otherwise expire the leases that nobody could renew.
+    if (lacksVoters(this.#state.configuration)) appendOutageEnd(this.#state);
     appendConfiguration(this.#state, next);
     advanceCommit(this.#state);
     return undefined;

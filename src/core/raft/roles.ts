@@ -12,6 +12,7 @@ import { termStartRecord } from "./lease-clock.ts";
 import { Inflight, Progress } from "./progress.ts";
 import { isTransferTarget } from "./quorum.ts";
 import { broadcastHeartbeat, failInFlightReads } from "./read-index.ts";
+import { lacksVoters } from "./membership.ts";
 import type { RaftState } from "./state.ts";
 
 /** Becomes a follower in the current term or a later one. A later term clears the vote. */
@@ -68,7 +69,11 @@ export function becomeLeader(state: RaftState): void {
 
 /** Appends the empty entry with which a leader starts or resumes serving. No other entry may carry a reading before it. */
 export function appendOutageEnd(state: RaftState): Entry {
-  return appendAsLeader(state, termStartRecord(state.machineTime, state.leaseClock.outageMs(state.now)), "empty", undefined);
+  // A leader that lacks voters sends heartbeats, but renews no lease.
+  const outageMs = lacksVoters(state.configuration)
+    ? state.leaseClock.sinceLastEntryMs(state.now)
+    : state.leaseClock.outageMs(state.now);
+  return appendAsLeader(state, termStartRecord(state.machineTime, outageMs), "empty", undefined);
 }
 
 /**

@@ -25,6 +25,7 @@ export const FRAME_RELAY = 56;
 export const FRAME_SILENT_PEERS = 58;
 export const FRAME_LOG_POSITION_REQUEST = 59;
 export const FRAME_LOG_POSITION = 60;
+export const FRAME_STOP = 62;
 const RELAY_HEADER_BYTES = 19;
 
 const CHANGES = ["remove", "promote", "demote", "repair"] as const;
@@ -153,6 +154,11 @@ export const renewTiebreakerFrame: JsonFrame<{ readonly tiebreaker: string }> = 
  */
 export const linkCheckFrame: JsonFrame<{ readonly step: "request" | "echo" | "report" }> = jsonFrame(FRAME_LINK_CHECK, {
   step: isOneOf(["request", "echo", "report"] as const),
+});
+
+/** A closing member's "request" to stop, and the leader's "release". Feature level 2. */
+export const stopFrame: JsonFrame<{ readonly step: "request" | "release" }> = jsonFrame(FRAME_STOP, {
+  step: isOneOf(["request", "release"] as const),
 });
 
 /** The peers that the leader has not heard from for an election timeout. */

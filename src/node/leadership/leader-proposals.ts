@@ -70,7 +70,8 @@ export class LeaderProposals implements PolledComponent {
 
   deadline(raft: Raft, now: number): number {
     const { state, phase } = this.#context;
-    if (raft.proposalRejection() === "sealed") return Number.POSITIVE_INFINITY;
+    const rejection = raft.proposalRejection();
+    if (rejection === "sealed" || rejection === "lacksVoters") return Number.POSITIVE_INFINITY;
     // Applying the in-flight entries will trigger another check.
     if (phase !== "open" || raft.lastIndex > state.appliedIndex) return Number.POSITIVE_INFINITY;
     const dueAt = Math.min(this.#nextDueAt(), state.leaderBatchAt(this.#isDiskFull()));

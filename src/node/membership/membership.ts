@@ -27,6 +27,7 @@ import {
   FRAME_RENEW_TIEBREAKER,
   FRAME_REPAIRED,
   FRAME_SILENT_PEERS,
+  FRAME_STOP,
 } from "../frames/member-frames.ts";
 import { NEEDS_DISCOVERY } from "../../protocol/status-warnings.ts";
 import { CopiedMember } from "./identity/copied-member.ts";
@@ -56,6 +57,7 @@ import { MemberChanges } from "./changes/member-changes.ts";
 import { Autopilot } from "./changes/autopilot.ts";
 import { ElectionTimeoutRecord } from "./identity/election-timeout-record.ts";
 import { FailureDomains } from "./changes/failure-domains.ts";
+import { VoteHandover } from "./changes/vote-handover.ts";
 import { MembershipPolicy } from "./discovery/membership-policy.ts";
 import { parseHandshakeRejection } from "../../transport/handshake-rejection.ts";
 
@@ -111,6 +113,7 @@ export class Membership {
   readonly #joinRequests: JoinRequests;
   readonly #policy: MembershipPolicy;
   readonly domains: FailureDomains;
+  readonly handover: VoteHandover;
   /** Until when a run that may be a copy waits for a peer to admit it, or to reject it as a twin. */
   #admissionUntil = 0;
 
@@ -154,6 +157,7 @@ export class Membership {
     const isBackupLagging = (): boolean => options.isBackupLagging();
     const isNew = options.identity.phase !== "active";
     const domains = (this.domains = new FailureDomains(context, { liveness, policy, isNew, isBackupLagging }));
+    this.handover = new VoteHandover(context, liveness, domains);
     this.leaderProbe = new LeaderProbe(context);
     this.readiness = new Readiness(context, ledger, liveness, this.leaderProbe);
     this.pairReadiness = policy.readiness;
@@ -191,6 +195,7 @@ export class Membership {
       // A dead voter is replaced before any other change, which would count on its vote.
       new Autopilot(context, liveness, ledger),
       this.#changes,
+      this.handover,
       this.#joinRequests,
       domains,
       policy.leaderSearch,
@@ -213,6 +218,7 @@ export class Membership {
       [FRAME_SILENT_PEERS]: (from, bytes, raft, now) => this.reportedLiveness.onSilentPeers(from, bytes, raft, now),
       [FRAME_LOG_POSITION_REQUEST]: (from, bytes, raft) => this.copiedMember.onRequest(from, bytes, raft),
       [FRAME_LOG_POSITION]: (from, bytes) => this.copiedMember.onResponse(from, bytes),
+      [FRAME_STOP]: (from, bytes, _raft, now) => this.handover.onFrame(from, bytes, now),
       [FRAME_REPAIRED]: (_from, bytes) => this.#changes.onRepaired(bytes),
       [FRAME_DATA_HASH]: (from, bytes, raft) => this.#corruptionCheck.onDataHash(from, bytes, raft),
     };

@@ -2,6 +2,7 @@
  * Decides when a member that has a leader and has caught up is nevertheless not ready, because its calls would not complete.
  * With discovery, it also waits for its vote (pair-readiness.ts).
  */
+import { lacksVoters } from "../../core/raft/membership.ts";
 import type { Raft } from "../../core/raft/raft.ts";
 import type { NodeContext } from "../context/node-context.ts";
 import type { LeaderProbe } from "./liveness/leader-probe.ts";
@@ -41,6 +42,7 @@ export class Readiness {
   isStalled(raft: Raft, isCurrent: boolean, now: number): boolean {
     // An idle leader has no entry that could show this.
     if (isCurrent && raft.role === "leader" && raft.lacksClusterLease) return true;
+    if (isCurrent && lacksVoters(raft.configuration)) return true;
     if (isCurrent && raft.role !== "leader" && this.#probe.isFailing) return true;
     const { knownIndex } = raft;
     const { state, options } = this.#context;

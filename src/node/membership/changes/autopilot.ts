@@ -18,6 +18,7 @@
 import { assert } from "../../../core/assert.ts";
 import { MEMBERS_MAX } from "../../../core/limits.ts";
 import type { MemberId } from "../../../core/raft/configuration.ts";
+import { lacksVoters } from "../../../core/raft/membership.ts";
 import type { Raft } from "../../../core/raft/raft.ts";
 import type { NodeContext } from "../../context/node-context.ts";
 import type { PolledComponent } from "../../context/node-component.ts";
@@ -107,6 +108,8 @@ export class Autopilot implements PolledComponent {
       ({ id, isLeaving }) => isLeaving === true && learners.includes(id) && this.#liveness.isUnreachable(id),
     );
     if (left !== undefined) return this.#removeDeparted(raft, left.id);
+    // Removing the stopped voters would let the rest acknowledge writes alone, which is for an operator to decide.
+    if (lacksVoters(raft.configuration)) return;
     // A learner added by an operator may not have started yet, so it does not count as lost.
     const hasStarted = (id: MemberId): boolean => members.some((member) => member.id === id && member.incarnation !== "");
     const isEvicted = (id: MemberId): boolean =>

@@ -130,11 +130,12 @@ export class MemberChanges implements PolledComponent, PendingCalls {
     const { learners, incoming, members } = raft.configuration;
     if (learners.length === 0 || !raft.ready || !isConfigurationSettled(raft)) return;
     const candidates: MemberId[] = [];
-    for (const { id: by, name, peerAddress, promotable, isAdded } of members) {
+    for (const { id: by, name, peerAddress, promotable, isAdded, isStopped } of members) {
       if (!learners.includes(by) || peerAddress === "" || !liveness.isPromotable(raft, by, now)) continue;
       const replaced = members.find((member) => member.name === name && member.id !== by);
       if (replaced === undefined) {
-        if (promotable && isAdded === true) return void proposeChange(raft, { what: "promote", id: by }, liveness);
+        const isOwedVote = isStopped === true || (promotable && isAdded === true);
+        if (isOwedVote) return void proposeChange(raft, { what: "promote", id: by }, liveness, now);
         if (promotable && this.#dependencies.seeksVote(by, now)) candidates.push(by);
       } else if (!liveness.isResponding(raft, replaced.id)) {
         return void raft.proposeConfiguration(applyChange(raft.configuration, { what: "replace", id: replaced.id, by }));
@@ -233,7 +234,7 @@ export class MemberChanges implements PolledComponent, PendingCalls {
     if (change.what === "leave") return this.#dependencies.departures.propose(raft, change, deadline);
     return change.what === "finishUpgrade"
       ? this.#dependencies.levels.propose(raft, change.featureLevel)
-      : proposeChange(raft, change, this.#dependencies.liveness);
+      : proposeChange(raft, change, this.#dependencies.liveness, this.#context.environment.clock.now());
   }
 
   /**
@@ -335,6 +336,7 @@ function proposeChange(
   raft: Raft,
   change: Exclude<MemberChange, { readonly what: "update" | "leave" }>,
   liveness: PeerLiveness,
+  now: number,
 ): MemberRejection | undefined {
   const { configuration } = raft;
   const { what, id } = change;
@@ -350,7 +352,9 @@ function proposeChange(
   if (configuration.members.some((member) => member.id === promoted && member.peerAddress === ""))
     return { reason: `learner ${promoted} does not listen for peers, so it cannot vote` };
   if (promoted !== undefined && !hasCaughtUp(raft, promoted)) return MEMBER_REJECTIONS.notCaughtUp(promoted);
-  const reachable = nextConfiguration.voters.filter((voter) => liveness.isActive(raft, voter)).length;
+  const reachable = nextConfiguration.voters.filter(
+    (voter) => liveness.isActive(raft, voter) && !liveness.isStopping(voter, now),
+  ).length;
   if (2 * reachable <= nextConfiguration.voters.length)
     return MEMBER_REJECTIONS.noQuorum(reachable, nextConfiguration.voters.length);
   if (!liveness.confirmQuorum(raft, nextConfiguration.voters)) return undefined;

@@ -262,6 +262,7 @@ export class JoinRequests implements PolledComponent {
 
 /** A node that replaces a learner may be promoted only if that one could be. One that was leaving passes on no such limit. */
 function replacing(lostLearner: MemberRecord | undefined, record: MemberRecord): MemberRecord {
+  if (lostLearner?.isStopped === true) return { ...record, promotable: true, isStopped: true };
   const inherits = lostLearner !== undefined && lostLearner.isLeaving !== true;
   return inherits ? { ...record, promotable: lostLearner.promotable } : record;
 }

@@ -5,6 +5,7 @@
  *   source                 known to        shows                                          questions
  *   ---------------------  --------------  ---------------------------------------------  --------------------------------
  *   connections            every member    an exit, within a round trip                   isConnected, isDown, hasExited
+ *   its own announcement   every member    a planned stop, before it happens              isStopping
  *   frames                 leader          silence for an election timeout                isHeard
  *   frames and pongs       leader, pair    a connection that works in one direction only  isInboundBlocked, isOutboundBlocked
  *   Raft's messages        pair            silence, in any role                           isPartnerAlive
@@ -28,6 +29,8 @@ const STALL_TIMEOUTS = 2;
 const TRIAL_TIMEOUTS = 5;
 /** Without a leader, a voter of a pair is silent after this many election timeouts. A live one campaigns within two. */
 const LEADERLESS_SILENCE_TIMEOUTS = 3;
+/** An announced stop counts for this many election timeouts. By then a peer that has stopped is no longer active. */
+const STOPPING_TIMEOUTS = 3;
 
 class PeerState {
   /** Since when it has been connected and responsive. Undefined while it is not connected. */
@@ -36,6 +39,8 @@ class PeerState {
   redial: "notFailed" | "failed" | "refused" = "notFailed";
   /** Until when it counts as alive without a response, because this leader has just added it. */
   connectDeadline: number = Number.NEGATIVE_INFINITY;
+  /** Until when its announcement that it is stopping is valid. */
+  stoppingUntil = 0;
   /** When its last frame arrived, or it connected. Infinity until then, because only a peer that was heard can fall silent. */
   heardAt: number = Number.POSITIVE_INFINITY;
   /** The first and the last pong since it fell silent. */
@@ -97,6 +102,7 @@ export class PeerLiveness {
     const state = this.#stateOf(peer);
     state.upSince = now;
     state.redial = "notFailed";
+    state.stoppingUntil = 0;
     this.onFrame(peer, now);
   }
 
@@ -132,6 +138,17 @@ export class PeerLiveness {
   /** Returns whether this member is a voter of a pair with a tiebreaker, and the other has exited. */
   hasPartnerExited({ id, configuration: { incoming, tiebreaker } }: Raft): boolean {
     return tiebreaker !== undefined && incoming.includes(id) && incoming.some((voter) => this.hasExited(voter));
+  }
+
+  // Planned stops (vote-handover.ts)
+
+  onStopping(peer: MemberId, now: number): void {
+    this.#stateOf(peer).stoppingUntil = now + STOPPING_TIMEOUTS * this.#context.options.electionTimeoutMs;
+  }
+
+  /** Returns whether the peer is about to stop, or just has. No new quorum may depend on it. */
+  isStopping(peer: MemberId, now: number): boolean {
+    return now < (this.#peers.get(peer)?.stoppingUntil ?? 0);
   }
 
   // Frames and pongs. one-way-probe.ts sends the pings, and explains the protocol.
@@ -344,6 +361,7 @@ export class PeerLiveness {
   isPromotable(raft: Raft, id: MemberId, now: number): boolean {
     if (this.isDown(id) || this.hasFullDisk(id) || this.isOnTrial(id, now)) return false;
     if (this.#stateOf(id).slowRounds > 0) return false;
+    if (this.isStopping(id, now)) return false;
     // One that was demoted for a hung disk is only a few entries behind, but lacks the configuration that demoted it.
     return hasCaughtUp(raft, id) && raft.progressOf(id)!.matchIndex >= raft.configurationIndex;
   }
