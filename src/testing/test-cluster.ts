@@ -125,10 +125,6 @@ export interface TestCluster extends AsyncDisposable {
    * Starts a member on a new machine, under the next unused name, and resolves once it serves. It joins as a learner, and is
    * promoted if that makes three or five voters, unless its `role` is "learner". Rejects with TIMEOUT after two minutes, for
    * example without a majority.
-   *
-   * @example
-   * const n4 = await cluster.addMember();
-   * await cluster.removeMember("n1");
    */
   addMember(options?: Pick<EngineOptions, "role">): Promise<Engine>;
   /**
