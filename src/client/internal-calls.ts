@@ -1,6 +1,6 @@
 /** The calls behind features that the public primitives cannot express. Not part of the public API. */
 import type { ListingQuery, ListingResult } from "../core/listings.ts";
-import type { CallOptions, LeaseId, Revision, Value } from "./kv.ts";
+import type { CallOptions, Key, LeaseId, Revision, Value } from "./kv.ts";
 import { toKey, toValue } from "./calls/arguments.ts";
 import { withDeniedKeys } from "./calls/auth-errors.ts";
 import type { Timeout } from "./calls/call-sender.ts";
@@ -23,6 +23,7 @@ import type { LocalReads } from "./data/reads.ts";
 import { runTransaction, type AnyTxnResult } from "./data/transactions.ts";
 import type { Txn } from "./transaction.ts";
 import type { TxnRecordOp } from "../core/kv/commands/txn-command.ts";
+import { KeyObserver, type ObserveOptions, type WatchSource } from "./watches/key-observer.ts";
 import { LOOKUP_POLL_INTERVAL_MS } from "./limits.ts";
 
 /** An internal option of lease(): the lease ends with its process. The application's own leases may be meant to outlive it. */
@@ -78,8 +79,11 @@ export class InternalCalls {
   /** Deletes a key if it has this create revision and lease, and resolves with whether it did. */
   readonly deleteCandidate: (key: string, createRevision: Revision, lease: LeaseId, timeoutMs: Timeout) => Promise<boolean>;
 
-  constructor(context: SenderContext, tracing?: Tracing, propagate?: Propagate) {
+  readonly watchSource: WatchSource;
+
+  constructor(context: SenderContext, watchSource: WatchSource, tracing?: Tracing, propagate?: Propagate) {
     this.context = context;
+    this.watchSource = watchSource;
     this.putCandidate = traceCall("put", this.#putCandidate.bind(this), tracing, propagate);
     this.deleteCandidate = traceCall("delete", this.#deleteCandidate.bind(this), tracing, propagate);
   }
@@ -153,6 +157,11 @@ export class InternalCalls {
 
   async lookUpLeased(prefix: Uint8Array, query: LeasedLookup, options: LookupOptions): Promise<LeasedResult> {
     return decodeLeasedResult(await this.lookUp(prefix, query, options)) ?? malformedLookupError();
+  }
+
+  /** Reports a key's changes until `options.until` is canceled. Throws INVALID_ARGUMENT. */
+  observeKey(key: Key, options: ObserveOptions): void {
+    new KeyObserver(this.watchSource, this.context.processRef, toKey(key), options).open();
   }
 
   /** Resolves once the current tick's calls have been made, so that a feature can batch its lookups. */

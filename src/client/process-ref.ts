@@ -14,7 +14,7 @@ export type RefMode = "always" | "whileInUse" | "whileAwaited";
 export class ProcessRef {
   readonly #port: Pick<NodePort, "ref" | "unref"> | undefined;
   #mode: RefMode = "always";
-  #users = 0;
+  readonly #users = new Set<object>();
   #waits = 0;
   #isReferenced = true;
 
@@ -33,15 +33,21 @@ export class ProcessRef {
 
   /** Counts background work or a subscription until the returned function is called, which is idempotent. */
   retain(): Undo {
-    let isRetained = true;
-    this.#users++;
+    const release = (): void => this.removeUser(release);
+    this.addUser(release);
+    return release;
+  }
+
+  /** Like retain(), for an object that lives long, because it needs no closure. */
+  addUser(user: object): void {
+    this.#users.add(user);
     this.#update();
-    return () => {
-      if (!isRetained) return;
-      isRetained = false;
-      this.#users--;
-      this.#update();
-    };
+  }
+
+  /** Idempotent. */
+  removeUser(user: object): void {
+    this.#users.delete(user);
+    this.#update();
   }
 
   /** Counts a call that waits without a request in flight, such as lock(), until it settles. Returns `pending`. */
@@ -58,7 +64,7 @@ export class ProcessRef {
   };
 
   #update(): void {
-    const isNeeded = this.#mode === "always" || this.#waits > 0 || (this.#mode === "whileInUse" && this.#users > 0);
+    const isNeeded = this.#mode === "always" || this.#waits > 0 || (this.#mode === "whileInUse" && this.#users.size > 0);
     if (isNeeded === this.#isReferenced) return;
     this.#isReferenced = isNeeded;
     if (isNeeded) this.#port?.ref();

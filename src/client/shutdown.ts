@@ -1,6 +1,6 @@
 /** The phases of close({ graceMs, signal }), which clients and background work share. */
 import type { CloseOptions } from "./background-work.ts";
-import { Cancellation } from "../host/async/cancellation.ts";
+import { Cancellation, onAbort } from "../host/async/cancellation.ts";
 import { checkNumber, checkOptions, checkSignal } from "./validation.ts";
 import type { EngineError } from "../errors.ts";
 import type { Clock } from "../host/time/clock.ts";
@@ -28,19 +28,29 @@ export class Shutdown {
   /** close() resolves, because everything has stopped or because functions have ignored their signals. */
   readonly ended: Cancellation = new Cancellation();
   readonly #clock: Clock;
+  readonly #abortWaitMs: number;
 
   constructor(clock: Clock, abortWaitMs: number = ABORT_WAIT_MS) {
     this.#clock = clock;
-    this.aborting.onCancel(() => this.ended.onCancel(this.ended.cancelAfter(clock, abortWaitMs, () => this.aborting.reason!)));
+    this.#abortWaitMs = abortWaitMs;
   }
 
   /** Starts the grace period. If called again, the earliest deadline applies, and an omitted `graceMs` changes nothing. */
   begin({ graceMs, signal }: CloseOptions, createReason: () => EngineError): void {
     graceMs ??= this.stopping.isCancelled() ? Number.POSITIVE_INFINITY : GRACE_MS_DEFAULT;
     this.stopping.cancel(createReason);
-    if (graceMs === 0) return this.aborting.cancel(createReason);
-    this.ended.onCancel(this.aborting.cancelAfter(this.#clock, graceMs, createReason));
-    this.ended.onCancel(this.aborting.cancelOnAbort(signal, createReason));
+    if (graceMs === 0) return this.#abort(createReason);
+    if (Number.isFinite(graceMs)) {
+      const timer = this.#clock.setTimer(graceMs, () => this.#abort(createReason));
+      this.ended.onCancel(() => timer.cancel());
+    }
+    if (signal !== undefined) this.ended.onCancel(onAbort(signal, () => this.#abort(createReason)));
+  }
+
+  #abort(createReason: () => EngineError): void {
+    if (this.aborting.isCancelled()) return;
+    this.ended.onCancel(this.ended.cancelAfter(this.#clock, this.#abortWaitMs, () => this.aborting.reason!));
+    this.aborting.cancel(createReason);
   }
 
   /** Called once everything has stopped. */

@@ -134,7 +134,7 @@ export class EmbeddedEngine extends NodeClient implements Engine {
       deadline: new CloseDeadline(clock, settings),
       ...settings.localWork,
     };
-    const internalCalls = new InternalCalls(context, tracing);
+    const internalCalls = new InternalCalls(context, { watches }, tracing);
     internalCalls.reads = reads;
     if (port.revision !== undefined) internalCalls.copies = new RecordCopies(internalCalls, context.calls, random);
     this.#scope = addFeatures(this, host, { internalCalls });

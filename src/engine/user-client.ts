@@ -46,7 +46,7 @@ export function createUserClient(engine: Engine, caller: Caller): Client {
   };
   // This client may serve only a single request, so it keeps no idle leases, which would count against the user's limit.
   const scope = addFeatures(client, parent.host, {
-    internalCalls: new InternalCalls(context, tracing),
+    internalCalls: new InternalCalls(context, { watches, permissions: calls }, tracing),
     parent,
     user: caller.text,
     leasePool: new LeasePool(client, parent.host.clock, () => false),

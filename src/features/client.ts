@@ -15,7 +15,7 @@ import { Updates } from "../client/updates/updates.ts";
 import { ItemDistributor } from "./distributions/client/item-distributor.ts";
 import { ItemSet } from "./distributions/client/item-set.ts";
 import { registerKey } from "./tasks/client/presence.ts";
-import { ScheduledTask } from "./tasks/client/schedule.ts";
+import { startSchedule } from "./tasks/client/schedule.ts";
 import { startSingleton } from "./tasks/client/singleton.ts";
 import { startLeaderTask } from "./tasks/client/leader-task.ts";
 import { NamedElection } from "./locks/client/election.ts";
@@ -91,7 +91,7 @@ function createFeatures(scope: Scope): Features {
     singleton: (name: string, ...rest: CallbackLast<SingletonOptions, (context: LockContext) => unknown>) =>
       startSingleton(scope, name, ...withOptions(rest)),
     schedule: (name: string, when: Recurrence, ...rest: CallbackLast<ScheduleOptions, (context: ScheduleContext) => unknown>) =>
-      new ScheduledTask(scope, name, when, ...withOptions(rest)),
+      startSchedule(scope, name, when, ...withOptions(rest)),
     distribute: (name: string, items: readonly string[], ...rest: CallbackLast<DistributeOptions, ItemHandler>) =>
       new ItemDistributor(scope, name, items, ...withOptions(rest)),
     distribution: (name) => new ItemSet(scope, name),

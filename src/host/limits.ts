@@ -58,3 +58,6 @@ export const UPTIME_REFRESH_MS = 1_000;
 export const SCHEDULE_INTERVAL_MS_MIN = 10;
 /** Largest allowed everyMs: about ten years. */
 export const SCHEDULE_INTERVAL_MS_MAX: number = 3_660 * 86_400_000;
+
+/** How often a burst of starts that waits for its calls checks whether they have completed. */
+export const PACER_POLL_MS = 1;

@@ -245,7 +245,7 @@ class RemotePort implements RouterListener {
       deadline,
       processRef: context.processRef,
     };
-    const internalCalls = new InternalCalls(context, tracing, propagate);
+    const internalCalls = new InternalCalls(context, { watches }, tracing, propagate);
     internalCalls.copies = new RecordCopies(internalCalls, context.calls, random);
     const scope = addFeatures(client, host, { internalCalls });
     context.processRef.setMode("whileInUse");

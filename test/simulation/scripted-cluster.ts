@@ -123,7 +123,11 @@ export function openSessions(client: Client, path: "shared" | "node" = "shared",
 
 export function scopeOnPath(client: Client, path: "shared" | "node"): Scope {
   const { host, namespace, internalCalls } = scopeOf(client);
-  return { host, namespace, internalCalls: path === "node" ? new InternalCalls(internalCalls.context) : internalCalls } as Scope;
+  return {
+    host,
+    namespace,
+    internalCalls: path === "node" ? new InternalCalls(internalCalls.context, internalCalls.watchSource) : internalCalls,
+  } as Scope;
 }
 
 export function saveSession(store: WebSessionStore, id: string, version = 1, ttlMs = 3_600_000): Promise<boolean> {

@@ -59,6 +59,11 @@ export abstract class CallSender {
   /** The limit on the result of one write, with its values. */
   abstract readonly maxResultBytes: number;
 
+  /** The number of calls that await their response, if this sender counts them. */
+  get pendingCount(): number {
+    return 0;
+  }
+
   /**
    * Returns the current tick's batch. The caller packs one command into it, then calls finishWrite().
    * Throws if the call must be rejected.

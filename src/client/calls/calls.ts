@@ -372,6 +372,10 @@ export class Calls extends CallSender {
   /** Called at the start of each flush to add the calls that were collected elsewhere during this tick. */
   collectBatches: (() => void) | undefined;
 
+  override get pendingCount(): number {
+    return this.#pendingCount;
+  }
+
   flush(): void {
     this.collectBatches?.();
     this.#sealWrites();

@@ -3,6 +3,8 @@
  * possibly skipping intermediate values.
  */
 import { removeSharedAbortListener, addSharedAbortListener } from "../../host/async/abort-listeners.ts";
+import { Cancellation } from "../../host/async/cancellation.ts";
+import { closedError } from "../scope/feature-errors.ts";
 import { throwIfCallAborted } from "../calls/client-context.ts";
 import type { ProcessRef } from "../process-ref.ts";
 import { checkSubscribeOptions } from "../validation.ts";
@@ -13,6 +15,8 @@ export class LatestValue<T> {
   #isClosed = false;
   readonly #waiters = new Set<() => void>();
 
+  #changed: Cancellation | undefined;
+
   constructor(value: T) {
     this.#value = value;
   }
@@ -21,7 +25,15 @@ export class LatestValue<T> {
     return this.#value;
   }
 
+  /** Is canceled in a microtask after the next set(), like the wakeup of a subscriber. Far cheaper than a subscription. */
+  get changed(): Cancellation {
+    return (this.#changed ??= new Cancellation());
+  }
+
   set(value: T): void {
+    const changed = this.#changed;
+    this.#changed = undefined;
+    if (changed !== undefined) void Promise.resolve().then(() => changed.cancel(() => closedError("value")));
     this.#value = value;
     this.#version++;
     this.#wake();

@@ -3,21 +3,21 @@ import { LeaseDeadline, readClocks, type ClockReading } from "../../protocol/lea
 import type { NodeStatus } from "../../protocol/messages.ts";
 import type { ClientContext } from "../calls/client-context.ts";
 
+/** A term of this member's leadership. All that follow it share this object. */
 export interface LeadershipHandle {
   /** Returns 0 while the leadership is unconfirmed, and once it is over. */
   remainingMs(): number;
   /** Records a linearizable read that was sent at this time, and has completed in the same term. */
   confirm(sentAt: ClockReading): void;
-  release(): void;
+  /** Must be called once for each call of follow(). */
+  readonly release: () => void;
 }
 
-interface FollowedTerm {
-  readonly call: number;
-  readonly deadline: LeaseDeadline;
-  handles: number;
+interface FollowedTerm extends LeadershipHandle {
+  followers: number;
 }
 
-/** One per engine. All handles of a term share one deadline, which is kept up only while there are any. */
+/** One per engine. A term's deadline is kept up only while something follows it. */
 export class OwnLeadership {
   readonly #context: ClientContext;
   readonly #status: () => NodeStatus;
@@ -29,18 +29,9 @@ export class OwnLeadership {
   }
 
   follow(term: number): LeadershipHandle {
-    const ttlMs = this.#status().electionTimeoutMs!;
-    const followed = this.#terms.getOrInsertComputed(term, () => this.#keepAlive(term, ttlMs));
-    followed.handles++;
-    return {
-      remainingMs: () => this.#remainingMs(term, followed.deadline),
-      confirm: (sentAt) => followed.deadline.extend(sentAt, ttlMs),
-      release: () => {
-        if (--followed.handles > 0) return;
-        this.#terms.delete(term);
-        if (!this.#context.isClosed) this.#context.calls.send({ kind: "cancel", call: followed.call });
-      },
-    };
+    const followed = this.#terms.getOrInsertComputed(term, () => this.#keepAlive(term));
+    followed.followers++;
+    return followed;
   }
 
   /** Moves the leadership to this member. Unlike an operator's move, that does not put the old leader in maintenance. */
@@ -49,10 +40,22 @@ export class OwnLeadership {
     await this.#context.request(this.#context.checkCall(), call, true);
   }
 
-  #keepAlive(term: number, ttlMs: number): FollowedTerm {
+  #keepAlive(term: number): FollowedTerm {
     const { calls, isClosed } = this.#context;
-    const followed = { call: calls.newId(), deadline: new LeaseDeadline(), handles: 0 };
-    if (!isClosed) calls.send({ kind: "keepAlive", call: followed.call, term, ttlMs, slot: followed.deadline.buffer });
+    const ttlMs = this.#status().electionTimeoutMs!;
+    const call = calls.newId();
+    const deadline = new LeaseDeadline();
+    if (!isClosed) calls.send({ kind: "keepAlive", call, term, ttlMs, slot: deadline.buffer });
+    const followed: FollowedTerm = {
+      followers: 0,
+      remainingMs: () => this.#remainingMs(term, deadline),
+      confirm: (sentAt) => deadline.extend(sentAt, ttlMs),
+      release: () => {
+        if (--followed.followers > 0) return;
+        this.#terms.delete(term);
+        if (!this.#context.isClosed) calls.send({ kind: "cancel", call });
+      },
+    };
     return followed;
   }
 

@@ -25,7 +25,7 @@ export interface FeatureLease {
   readonly caller: Caller | undefined;
   readonly slot: LeaseDeadline;
   /** Undefined while the grant is in flight. */
-  handle?: LocalLease;
+  handle: LocalLease | undefined;
 }
 
 /** One per client core. */
@@ -58,8 +58,8 @@ export class FeatureLeases {
     const { calls, clock, isClosed } = this.#context;
     const leases = [...this.#leases];
     if (leases.length === 0 || isClosed) return undefined;
-    for (const { slot } of leases) slot.markLost();
     for (const { handle } of leases) handle?.abandon();
+    for (const { slot } of leases) slot.markLost();
     const abort = (): void => {
       for (const { handle } of leases) handle?.onProcessExit();
     };

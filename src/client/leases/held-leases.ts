@@ -4,6 +4,7 @@
  */
 import type { Timer } from "../../host/time/clock.ts";
 import { AppHeartbeat } from "../../protocol/leases/application-heartbeat.ts";
+import { readClocks } from "../../protocol/leases/lease-deadline.ts";
 import type { ClientContext } from "../calls/client-context.ts";
 import type { LeaseId } from "../kv.ts";
 import { LocalLease, type LocalLeaseDependencies } from "./local-lease.ts";
@@ -43,9 +44,9 @@ export class HeldLeases {
 
   /** Without `renewal`, the lease is not kept alive. */
   hold(lease: Omit<LocalLeaseDependencies, "clock" | "stopKeepAlive">, renewal: Renewal | undefined): LocalLease {
-    const { id, ttlMs, slot } = lease;
+    const { id, ttlMs, slot, leases, onEnded } = lease;
     const { calls, clock, isClosed } = this.#context;
-    if (renewal === undefined || isClosed) return new LocalLease({ ...lease, clock, stopKeepAlive: () => {} });
+    if (renewal === undefined || isClosed) return new LocalLease({ ...lease, clock, stopKeepAlive: undefined });
     const call = calls.newId();
     const stopKeepAlive = (): void => {
       if (!this.#keptAlive.delete(call)) return;
@@ -53,7 +54,7 @@ export class HeldLeases {
       calls.send({ kind: "cancel", call });
       if (this.#keptAlive.size === 0) this.#stopHeartbeat();
     };
-    const handle = new LocalLease({ ...lease, clock, stopKeepAlive });
+    const handle = new LocalLease({ id, ttlMs, slot, leases, onEnded, clock, stopKeepAlive });
     const { sentAt, maxAppLagMs, caller } = renewal;
     this.#keptAlive.set(call, handle);
     this.#keptAliveIds.add(id);
@@ -91,10 +92,11 @@ export class HeldLeases {
 
   #scheduleHeartbeat(): Timer {
     const timer = this.#context.clock.setTimer(this.#heartbeatIntervalMs, () => {
-      this.#heartbeat.beat(this.#context.clock.now());
-      // Timers follow the monotonic clock, which stops while the machine is suspended, so a lease's own timer may fire late.
-      // Check the leases that are near expiry on every heartbeat.
-      for (const handle of this.#keptAlive.values()) handle.checkIfExpiring(2 * APP_PULSE_INTERVAL_MS_MAX);
+      const clocks = readClocks(this.#context.clock);
+      this.#heartbeat.beat(clocks.now);
+      // A lease gets its own timer only near its deadline. Even that may fire late, because timers follow the monotonic clock,
+      // which stops while the machine is suspended.
+      for (const handle of this.#keptAlive.values()) handle.checkIfExpiring(clocks);
       this.#heartbeatTimer = this.#keptAlive.size > 0 ? this.#scheduleHeartbeat() : undefined;
     });
     timer.unref?.();

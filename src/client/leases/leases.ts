@@ -75,7 +75,9 @@ export class LocalLeases implements Leases {
     const deadline = callClock.now() + (timeoutMs ?? settings.timeoutMs);
     const slot = new LeaseDeadline();
     // Features always pass an ID, so `requestedId` is set.
-    const entry: FeatureLease | undefined = isFeatureLease ? { id: requestedId!, caller: this.#caller, slot } : undefined;
+    const entry: FeatureLease | undefined = isFeatureLease
+      ? { id: requestedId!, caller: this.#caller, slot, handle: undefined }
+      : undefined;
     const onEnded = entry === undefined ? () => {} : this.#heldLeases.ofFeatures.add(entry);
     try {
       // Pass the full timeout rather than the remaining time, because writes share a batch only if their timeouts are equal.

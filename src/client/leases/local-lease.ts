@@ -1,12 +1,16 @@
 /** The holder's handle on a lease. held-leases.ts decides how it is kept alive. */
 import { EngineError } from "../../errors.ts";
+import { Cancellation } from "../../host/async/cancellation.ts";
 import type { Clock, Timer } from "../../host/time/clock.ts";
-import { type LeaseDeadline, readClocks } from "../../protocol/leases/lease-deadline.ts";
+import { type ClockReading, type LeaseDeadline, readClocks } from "../../protocol/leases/lease-deadline.ts";
 import type { CallOptions, LeaseId } from "../kv.ts";
-import { LEASE_CLOSE_RETRY_MS, LEASE_CLOSE_TIMEOUT_MS } from "../limits.ts";
-import type { Lease, Leases } from "../lease.ts";
+import { APP_PULSE_INTERVAL_MS_MAX, LEASE_CLOSE_RETRY_MS, LEASE_CLOSE_TIMEOUT_MS } from "../limits.ts";
+import type { Leases } from "../lease.ts";
+import type { LeaseWithLoss } from "../scope/lease-loss.ts";
 
 const REVOKED_REASON = "revoked by its holder";
+/** A kept-alive lease needs a timer only this close to its deadline. Until then, each heartbeat checks it in time. */
+const LEASE_TIMER_LEAD_MS = 2 * APP_PULSE_INTERVAL_MS_MAX;
 
 export interface LocalLeaseDependencies {
   readonly id: LeaseId;
@@ -15,16 +19,18 @@ export interface LocalLeaseDependencies {
   readonly slot: LeaseDeadline;
   readonly clock: Clock;
   readonly leases: Leases;
-  stopKeepAlive(): void;
+  /** Undefined unless the lease is kept alive, in which case each heartbeat calls checkIfExpiring(). */
+  readonly stopKeepAlive: (() => void) | undefined;
   /** Called once the lease is lost and no revocation is in flight. Idempotent. */
-  onEnded(): void;
+  readonly onEnded: () => void;
 }
 
-export class LocalLease implements Lease {
+export class LocalLease implements LeaseWithLoss {
   readonly id: LeaseId;
   readonly ttlMs: number;
   readonly #deps: LocalLeaseDependencies;
-  readonly #controller = new AbortController();
+  readonly #loss = new Cancellation();
+  #isKeptAlive: boolean;
   #timer: Timer | undefined;
   #lostReason: string | undefined;
   #closing: Promise<void> | undefined;
@@ -33,11 +39,16 @@ export class LocalLease implements Lease {
     this.id = deps.id;
     this.ttlMs = deps.ttlMs;
     this.#deps = deps;
+    this.#isKeptAlive = deps.stopKeepAlive !== undefined;
     this.#check();
   }
 
   get signal(): AbortSignal {
-    return this.#controller.signal;
+    return this.#loss.signal;
+  }
+
+  get loss(): Cancellation {
+    return this.#loss;
   }
 
   get #isLost(): boolean {
@@ -56,10 +67,15 @@ export class LocalLease implements Lease {
   /** Aborts the signal if the deadline has passed, and otherwise schedules another check at the deadline. */
   #check(): void {
     this.#timer?.cancel();
+    this.#timer = undefined;
     if (this.#isLost) return;
     const remainingMs = this.remainingMs();
     if (remainingMs === 0) return this.#markLost();
-    this.#timer = this.#deps.clock.setTimer(remainingMs, () => this.#check());
+    if (!this.#isKeptAlive || remainingMs <= LEASE_TIMER_LEAD_MS) this.#checkAfter(remainingMs);
+  }
+
+  #checkAfter(ms: number): void {
+    this.#timer = this.#deps.clock.setTimer(ms, () => this.#check());
     this.#timer.unref?.();
   }
 
@@ -70,7 +86,7 @@ export class LocalLease implements Lease {
     this.#timer?.cancel();
     this.#deps.slot.markLost();
     this.#lostReason = reason;
-    this.#controller.abort(this.#lostError(this.#lostReason));
+    this.#loss.cancel(() => this.#lostError(reason));
   }
 
   #lostError(reason: string): EngineError<"LOST"> {
@@ -95,7 +111,7 @@ export class LocalLease implements Lease {
 
   async revoke(options: CallOptions = {}): Promise<void> {
     // Stop the keep-alives first, because others may take over as soon as the revocation is sent.
-    this.#deps.stopKeepAlive();
+    this.#deps.stopKeepAlive?.();
     this.#markLost(REVOKED_REASON);
     try {
       await this.#deps.leases.revoke(this.id, options);
@@ -107,7 +123,9 @@ export class LocalLease implements Lease {
   }
 
   abandon(): void {
-    this.#deps.stopKeepAlive();
+    this.#deps.stopKeepAlive?.();
+    this.#isKeptAlive = false;
+    if (!this.#isLost && this.#timer === undefined) this.#checkAfter(this.remainingMs());
   }
 
   close(): Promise<void> {
@@ -135,7 +153,7 @@ export class LocalLease implements Lease {
    * passed.
    */
   onLost(): void {
-    this.#deps.stopKeepAlive();
+    this.#deps.stopKeepAlive?.();
     this.#markLost("expired or revoked");
   }
 
@@ -147,8 +165,8 @@ export class LocalLease implements Lease {
     this.#markLost("engine was closed");
   }
 
-  /** Checks the deadline if at most `withinMs` remain. */
-  checkIfExpiring(withinMs: number): void {
-    if (this.remainingMs() <= withinMs) this.#check();
+  /** Checks the deadline if it is near. */
+  checkIfExpiring(clocks: ClockReading): void {
+    if (this.#deps.slot.remainingMs(clocks) <= LEASE_TIMER_LEAD_MS) this.#check();
   }
 }

@@ -205,7 +205,7 @@ export class Namespace implements Client {
   /** Returns a Cancellation that fires with the namespace's or with the signal, and then unregisters itself. */
   #createStreamCancellation(signal: AbortSignal | undefined): Cancellation {
     const cancellation = new Cancellation();
-    cancellation.onCancel(cancellation.cancelWith(this.#cancellation));
+    cancellation.cancelWith(this.#cancellation);
     cancellation.onCancel(cancellation.cancelOnAbort(signal));
     return cancellation;
   }

@@ -10,8 +10,8 @@ export interface Declared {
 }
 
 interface Generation {
-  readonly members: Set<Declared>;
-  /** Whether the tick in which these declarations were made has ended. Later ones replace them. */
+  members: readonly Declared[];
+  /** Whether a further declaration replaces these. It can join them only in the tick in which they were made. */
   isSealed: boolean;
 }
 
@@ -24,17 +24,17 @@ export type Declarations = Map<string, Generation>;
  */
 export function declare(declarations: Declarations, identity: string, work: Declared, allowsSiblings: boolean): () => void {
   const previous = declarations.get(identity);
-  const generation =
-    allowsSiblings && previous?.isSealed === false ? previous : { members: new Set<Declared>(), isSealed: false };
-  generation.members.add(work);
+  const generation: Generation =
+    allowsSiblings && previous?.isSealed === false ? previous : { members: [], isSealed: !allowsSiblings };
+  generation.members = generation.members.concat(work);
   if (generation !== previous) {
     declarations.set(identity, generation);
-    void Promise.resolve().then(() => (generation.isSealed = true));
+    if (allowsSiblings) void Promise.resolve().then(() => (generation.isSealed = true));
     for (const replaced of previous?.members ?? []) replaced.onReplaced(work);
   }
   return () => {
-    generation.members.delete(work);
-    if (generation.members.size === 0 && declarations.get(identity) === generation) declarations.delete(identity);
+    generation.members = generation.members.filter((member) => member !== work);
+    if (generation.members.length === 0 && declarations.get(identity) === generation) declarations.delete(identity);
   };
 }
 

@@ -8,6 +8,8 @@
  */
 import type { Clock, Timer } from "../../host/time/clock.ts";
 import type { Lease } from "../lease.ts";
+import { lossOf } from "./lease-loss.ts";
+import type { CancelListener } from "../../host/async/cancellation.ts";
 import type { Primitives } from "../primitives.ts";
 import { assert } from "../../core/assert.ts";
 
@@ -26,11 +28,11 @@ export interface LeaseSettings {
 }
 
 /** A kept-alive lease whose loss is reported to its current user. */
-export class ObservedLease {
+export class ObservedLease implements CancelListener {
   readonly lease: Lease;
   readonly settings: LeaseSettings;
   readonly grantedAt: number;
-  isLost: boolean;
+  isLost = false;
   /** Not called if the lease was lost before it was set. */
   onLost: (() => void) | undefined;
 
@@ -38,11 +40,12 @@ export class ObservedLease {
     this.lease = lease;
     this.settings = settings;
     this.grantedAt = grantedAt;
-    this.isLost = lease.signal.aborted;
-    lease.signal.addEventListener("abort", () => {
-      this.isLost = true;
-      this.onLost?.();
-    });
+    lossOf(lease).onCancel(this);
+  }
+
+  onCancelled(): void {
+    this.isLost = true;
+    this.onLost?.();
   }
 }
 

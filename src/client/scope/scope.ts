@@ -18,6 +18,7 @@ import type { Tracing } from "../../host/telemetry/tracing.ts";
 import type { ProcessRef } from "../process-ref.ts";
 import type { Primitives } from "../primitives.ts";
 import type { Cancellation } from "../../host/async/cancellation.ts";
+import { Pacer } from "../../host/async/pacer.ts";
 import type { LeaseOptions } from "../lease.ts";
 
 /**
@@ -117,6 +118,8 @@ export class Scope implements WorkControl {
   /** The scope of `rootClient`. */
   readonly root: Scope;
   readonly namespace: string;
+  /** Shared with the parent. Stops never wait for the cluster, because their signals must abort even during an outage. */
+  readonly pacers: { readonly starts: Pacer; readonly stops: Pacer };
   /** The number of callers of Engine.open that share the client. Only the last one closes it or its work. */
   references = 1;
   signals: SignalHandling | undefined;
@@ -124,6 +127,8 @@ export class Scope implements WorkControl {
   hasAbandonedLeases = false;
   readonly #user: string | undefined;
   readonly #parent: Scope | undefined;
+  /** This scope, its parent, and so on. */
+  readonly #withAncestors: readonly Scope[];
   readonly #resources = new Set<ScopedResource>();
   readonly #declarations: Declarations;
   /** The background work of this scope and of those below it, each with the function that withdraws its declaration. */
@@ -143,7 +148,12 @@ export class Scope implements WorkControl {
     this.namespace = namespace;
     this.internalCalls = internalCalls;
     this.leasePool = leasePool ?? new LeasePool(client, host.clock, () => !host.usesAuth());
+    this.pacers = parent?.pacers ?? {
+      starts: new Pacer(host.clock, () => internalCalls.context.calls.pendingCount),
+      stops: new Pacer(host.clock),
+    };
     this.#parent = parent;
+    this.#withAncestors = parent === undefined ? [this] : [this, ...parent.#withAncestors];
     this.#user = user ?? (parent && parent.#user);
     this.#declarations = (parent === undefined ? host.declarations : parent.#declarations) ?? new Map();
     this.client = client;
@@ -164,7 +174,7 @@ export class Scope implements WorkControl {
   }
 
   noteAbandoned(): void {
-    for (const scope of this.#withAncestors()) scope.hasAbandonedLeases = true;
+    for (const scope of this.#withAncestors) scope.hasAbandonedLeases = true;
   }
 
   get hasWork(): boolean {
@@ -216,8 +226,8 @@ export class Scope implements WorkControl {
   declare(work: ScopedResource & Declared, identity: readonly unknown[], allowsSiblings: boolean): void {
     this.register(work);
     const withdraw = declare(this.#declarations, JSON.stringify([this.#user, identity]), work, allowsSiblings);
-    for (const scope of this.#withAncestors()) scope.#work.set(work, withdraw);
-    const failure = this.#withAncestors().at(-1)!.#failure;
+    for (const scope of this.#withAncestors) scope.#work.set(work, withdraw);
+    const failure = this.#withAncestors.at(-1)!.#failure;
     if (failure !== undefined) this.host.clock.defer(() => work.onEngineFailed?.(failure));
   }
 
@@ -228,15 +238,11 @@ export class Scope implements WorkControl {
     this.signals?.onFailed?.(failure.message);
   }
 
-  #withAncestors(): Scope[] {
-    return [this, ...(this.#parent === undefined ? [] : this.#parent.#withAncestors())];
-  }
-
   unregister(resource: ScopedResource): void {
     const withdraw = this.#work.get(resource);
     if (withdraw !== undefined) {
       withdraw();
-      for (const scope of this.#withAncestors()) scope.#work.delete(resource);
+      for (const scope of this.#withAncestors) scope.#work.delete(resource);
     }
     // A lock unregisters as soon as it starts closing, but a closing client must still wait for its
     // release.

@@ -3,7 +3,8 @@
  * supervisor repeats it until close(), and owns the state, the backoff and the reporting of errors.
  */
 import type { BackgroundOptions, BackgroundWork, CloseOptions, ErrorContext } from "../background-work.ts";
-import { onAbort, type Cancellation, type Undo } from "../../host/async/cancellation.ts";
+import { withoutStack } from "../../host/async/caller-stack.ts";
+import { Cancellation, onAbort, type CancelListener } from "../../host/async/cancellation.ts";
 import { checkSignal, checkCallback } from "../validation.ts";
 import { assert } from "../../core/assert.ts";
 import { EngineError } from "../../errors.ts";
@@ -26,13 +27,13 @@ export const BACKGROUND_OPTIONS: readonly string[] = ["onError", "signal"];
 /** Set if the user's function failed. The step has reported that, and has already waited for its restart delay. */
 export type StepResult = { readonly failedAndWaitedMs: number } | void;
 
-export abstract class Supervisor implements BackgroundWork {
+export abstract class Supervisor implements BackgroundWork, CancelListener {
   readonly kind: ErrorContext["kind"];
   readonly name: string;
   readonly scope: Scope;
   readonly shutdown: Shutdown;
-  /** Stops keeping the process alive. Undefined while the work is held back. */
-  protected releaseProcess: Undo | undefined;
+  /** Follows `shutdown.stopping`: at once or, if thousands close together, in their turn. Costly steps listen to this one. */
+  readonly windingDown: Cancellation = new Cancellation();
   readonly #onError: BackgroundOptions["onError"];
   readonly #signal: AbortSignal | undefined;
   #failureLog: FailureLog | undefined;
@@ -58,6 +59,9 @@ export abstract class Supervisor implements BackgroundWork {
 
   protected abstract isRunning(): boolean;
 
+  /** Called as soon as close() is. */
+  protected onStopping(): void {}
+
   /** Called after the last tenure. Must not reject. */
   protected cleanUp(): Promise<void> | void {}
 
@@ -65,9 +69,20 @@ export abstract class Supervisor implements BackgroundWork {
   protected start(identity: readonly unknown[]): void {
     if (this.#signal?.aborted !== true) this.scope.declare(this, identity, this.kind === "queue");
     const { stopping, ended } = this.shutdown;
-    stopping.onCancel(onAbort(this.#signal, () => void this.close()));
-    ended.onCancel(() => this.#reportUnsettledCalls());
-    void this.#supervise();
+    stopping.onCancel(this);
+    if (this.#signal !== undefined) stopping.onCancel(onAbort(this.#signal, () => void this.close()));
+    ended.onCancel(this);
+    // holdWork() does not apply to a presence key, which runs no function and has already been written.
+    const held = this.kind === "presence" ? undefined : this.scope.heldUntil;
+    const supervise = (): void => this.#supervise();
+    if (held === undefined) supervise();
+    else stopping.race(held).then(supervise, supervise);
+  }
+
+  onCancelled(phase: Cancellation): void {
+    if (phase === this.shutdown.ended) return this.#onEnded();
+    this.onStopping();
+    this.scope.pacers.stops.run(() => this.windingDown.cancelWith(phase));
   }
 
   get state(): BackgroundWork["state"] {
@@ -76,7 +91,7 @@ export abstract class Supervisor implements BackgroundWork {
   }
 
   async close(options?: CloseOptions): Promise<void> {
-    this.shutdown.begin(checkCloseOptions(options), () => closedError(describeSubject(this)));
+    this.shutdown.begin(checkCloseOptions(options), () => withoutStack(() => closedError(describeSubject(this))));
     await this.shutdown.ended.wait();
   }
 
@@ -106,36 +121,53 @@ export abstract class Supervisor implements BackgroundWork {
 
   /** Calls the user's function, which close() then waits for even if its tenure has given up on it. */
   async call<T>(work: () => T): Promise<Awaited<T>> {
-    this.#unsettledCalls++;
+    this.onCallStarted();
     try {
       return await work();
     } finally {
-      this.#unsettledCalls--;
-      this.#endIfIdle();
+      this.onCallSettled();
     }
   }
 
-  /** Repeats `step` until the cancellation, backing off while it fails. Never rejects. */
+  /** With onCallSettled(), an alternative to call(). */
+  onCallStarted(): void {
+    this.#unsettledCalls++;
+  }
+
+  onCallSettled(): void {
+    this.#unsettledCalls--;
+    this.#endIfIdle();
+  }
+
+  /**
+   * Repeats `step` until the cancellation, backing off while it fails. A tenure's permanent error closes the work instead.
+   * Never rejects.
+   */
   async repeat(until: Cancellation, step: () => Promise<StepResult>): Promise<void> {
     const { clock } = this.scope.host;
     for (let backoffMs = 0; !until.isCancelled();) {
       const startedAt = clock.now();
-      const backOff = (minMs: number): number => {
-        const wasStable = clock.now() - startedAt >= RESTART_DELAY_MS_MAX;
-        backoffMs = nextBackoff(wasStable ? 0 : backoffMs, Math.max(1, minMs), RESTART_DELAY_MS_MAX);
-        return backoffMs;
-      };
       try {
         const waitedMs = (await step())?.failedAndWaitedMs;
         if (waitedMs === undefined) backoffMs = 0;
-        else await until.sleep(clock, Math.max(0, backOff(waitedMs) - waitedMs));
+        else {
+          backoffMs = backOff(backoffMs, clock.now() - startedAt, waitedMs);
+          await until.sleep(clock, Math.max(0, backoffMs - waitedMs));
+        }
       } catch (error) {
+        if (until === this.shutdown.stopping && isPermanent(error)) {
+          this.report(error);
+          void this.close();
+        }
         if (until.isCancelled()) return;
         // A tenure reports LOST itself if a function was running.
         const isTransient = isOutage(error) || EngineError.is(error, "LOST");
         if (isTransient) this.noteOutage(error);
-        else this.report(error);
-        await until.sleep(clock, isTransient ? OUTAGE_RETRY_DELAY_MS : backOff(RESTART_DELAY_MS));
+        else {
+          this.report(error);
+          backoffMs = backOff(backoffMs, clock.now() - startedAt, RESTART_DELAY_MS);
+        }
+        await until.sleep(clock, isTransient ? OUTAGE_RETRY_DELAY_MS : backoffMs);
       }
     }
   }
@@ -178,22 +210,14 @@ export abstract class Supervisor implements BackgroundWork {
     (this.#failureLog ??= new FailureLog(clock, log)).warn(event, { kind: this.kind, name: this.name, ...subject });
   }
 
-  async #supervise(): Promise<void> {
-    const { stopping } = this.shutdown;
-    // holdWork() does not apply to a presence key, which runs no function and has already been written.
-    const held = this.kind === "presence" ? undefined : this.scope.heldUntil;
-    if (held !== undefined) await stopping.race(held).catch(() => {});
-    this.releaseProcess = this.scope.host.processRef.retain();
-    this.shutdown.ended.onCancel(this.releaseProcess);
-    await this.repeat(stopping, () =>
-      this.runTenure().catch((error: unknown) => {
-        const isPermanent = EngineError.is(error, "INVALID_ARGUMENT") || EngineError.is(error, "UNSUPPORTED");
-        if (!isPermanent || isAwaitingUpgrade(error)) throw error;
-        // Retrying cannot help.
-        this.report(error);
-        void this.close();
-      }),
+  #supervise(): void {
+    if (!this.shutdown.ended.isCancelled()) this.scope.host.processRef.addUser(this);
+    this.scope.pacers.starts.run(
+      () => void this.repeat(this.shutdown.stopping, this.runTenure.bind(this)).then(this.#finish.bind(this)),
     );
+  }
+
+  async #finish(): Promise<void> {
     await this.cleanUp();
     this.#isSupervising = false;
     this.#endIfIdle();
@@ -206,7 +230,8 @@ export abstract class Supervisor implements BackgroundWork {
     this.shutdown.end();
   }
 
-  #reportUnsettledCalls(): void {
+  #onEnded(): void {
+    this.scope.host.processRef.removeUser(this);
     if (this.#unsettledCalls === 0) return;
     /**
      * @message a function is still running after the grace period
@@ -217,4 +242,13 @@ export abstract class Supervisor implements BackgroundWork {
     const timeoutMs = this.scope.host.deadline?.abortWaitMs ?? ABORT_WAIT_MS;
     this.report(new EngineError("TIMEOUT", message, { timeoutMs, waitedFor: "function" }));
   }
+}
+
+function isPermanent(error: unknown): boolean {
+  return (EngineError.is(error, "INVALID_ARGUMENT") || EngineError.is(error, "UNSUPPORTED")) && !isAwaitingUpgrade(error);
+}
+
+/** Returns the next backoff, after a step that has failed `ranMs` after its start. */
+function backOff(previousMs: number, ranMs: number, minMs: number): number {
+  return nextBackoff(ranMs >= RESTART_DELAY_MS_MAX ? 0 : previousMs, Math.max(1, minMs), RESTART_DELAY_MS_MAX);
 }

@@ -138,7 +138,7 @@ export class RangeCache<Document = never> {
     const { cancellation } = reader;
     this.#readers.add(reader);
     cancellation.onCancel(() => this.#readers.delete(reader));
-    cancellation.onCancel(cancellation.cancelWith(this.#cancellation));
+    cancellation.cancelWith(this.#cancellation);
     cancellation.onCancel(cancellation.cancelOnAbort(signal));
     return reader;
   }

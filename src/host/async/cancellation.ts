@@ -6,6 +6,7 @@
 import { EngineError } from "../../errors.ts";
 import type { Clock } from "../time/clock.ts";
 import { removeSharedAbortListener, addSharedAbortListener } from "./abort-listeners.ts";
+import { ListNode } from "./list-node.ts";
 import { rejectWithCallerStack } from "./caller-stack.ts";
 
 /** Reverts a registration. */
@@ -13,12 +14,35 @@ export type Undo = () => void;
 
 const NOTHING_TO_UNDO: Undo = () => {};
 
-export class Cancellation {
+/** An alternative to a function for an object that lives long, because it needs no closure. */
+export interface CancelListener {
+  onCancelled(source: Cancellation): void;
+}
+
+type Listener = (() => void) | CancelListener;
+
+/**
+ * A node in a Cancellation's list of listeners, which is far smaller than a Set. As a listener of another Cancellation, it
+ * removes itself from that list.
+ */
+class Registration extends ListNode implements CancelListener {
+  readonly listener: Listener;
+
+  constructor(listener: Listener) {
+    super();
+    this.listener = listener;
+  }
+
+  onCancelled(): void {
+    this.unlink();
+  }
+}
+
+export class Cancellation extends ListNode implements CancelListener {
   /** The reason is created lazily, because an error captures a stack trace. */
   #createReason: (() => EngineError) | undefined;
   #reason: EngineError | undefined;
   #controller: AbortController | undefined;
-  #listeners: Set<() => void> | undefined;
 
   isCancelled(): boolean {
     return this.#createReason !== undefined;
@@ -42,9 +66,7 @@ export class Cancellation {
     if (this.isCancelled()) return;
     this.#createReason = createReason;
     this.#controller?.abort(this.reason);
-    if (this.#listeners === undefined) return;
-    for (const listener of this.#listeners) listener();
-    this.#listeners = undefined;
+    for (let first = this.shift(); first instanceof Registration; first = this.shift()) notify(first.listener, this);
   }
 
   throwIfCancelled(): void {
@@ -56,15 +78,23 @@ export class Cancellation {
   }
 
   /** Calls the listener on cancellation, or immediately if already canceled. */
-  onCancel(listener: () => void): Undo {
-    if (this.isCancelled()) listener();
-    else (this.#listeners ??= new Set()).add(listener);
-    return () => void this.#listeners?.delete(listener);
+  onCancel(listener: Listener): Undo {
+    const registration = register(this, listener);
+    return () => registration?.unlink();
   }
 
-  /** Cancels when `other` is canceled, with the same reason. */
+  /** Cancels when `other` is canceled, with the same reason. Once this is canceled, `other` no longer retains it. */
   cancelWith(other: Cancellation): Undo {
-    return other.onCancel(() => this.cancel(() => other.reason!));
+    const link = register(other, this);
+    const cleanUp = link && register(this, link);
+    return () => {
+      link?.unlink();
+      cleanUp?.unlink();
+    };
+  }
+
+  onCancelled(source: Cancellation): void {
+    this.cancel(() => source.reason!);
   }
 
   /** Cancels when the signal aborts. The default reason is ABORTED. */
@@ -133,6 +163,19 @@ export class Cancellation {
     else lease.signal.addEventListener("abort", undo);
     return lease;
   }
+}
+
+function notify(listener: Listener, source: Cancellation): void {
+  if (typeof listener === "function") listener();
+  else listener.onCancelled(source);
+}
+
+/** Returns undefined if `source` is already canceled, in which case it has called the listener. */
+function register(source: Cancellation, listener: Listener): Registration | undefined {
+  if (source.isCancelled()) return void notify(listener, source);
+  const registration = new Registration(listener);
+  source.append(registration);
+  return registration;
 }
 
 /** Calls the listener when the signal aborts, or immediately if it already has. */

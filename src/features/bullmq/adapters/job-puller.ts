@@ -331,7 +331,7 @@ export class JobPuller {
     for (let dueAt = Number.MAX_SAFE_INTEGER, lease; (lease = await this.#acquireLease("wait")) !== undefined;) {
       const stop = new Cancellation();
       const delayMs = dueAt - processClock.wallNow();
-      stop.onCancel(stop.cancelWith(interrupted));
+      stop.cancelWith(interrupted);
       stop.onCancel(this.#cancelWhenDue(stop, delayMs));
       const capacity = Math.max(1, Math.ceil(this.#options.concurrency ?? 1) - this.#runs.size);
       const claim = this.#standingClaim;
@@ -388,7 +388,7 @@ export class JobPuller {
 
   #awaitAttempt(worker: WorkerLease, interrupted: Cancellation): Promise<void> {
     const over = new Cancellation();
-    for (const each of [worker.attempted, worker.shutdown.stopping, interrupted]) over.onCancel(over.cancelWith(each));
+    for (const each of [worker.attempted, worker.shutdown.stopping, interrupted]) over.cancelWith(each);
     return this.#queue.awaitWork(over.wait());
   }
 

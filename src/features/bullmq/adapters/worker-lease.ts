@@ -84,7 +84,7 @@ export class WorkerLease extends Supervisor {
     });
     const ended = (this.#ended = new Cancellation());
     ended.onCancel(ended.cancelOnAbort(lease.signal, (reason) => reason as EngineError));
-    ended.onCancel(ended.cancelWith(stopping));
+    ended.cancelWith(stopping);
     this.lease = this.#lastLease = lease;
     this.#onAttempted();
     await ended.wait();

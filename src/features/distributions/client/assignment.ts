@@ -4,7 +4,7 @@
  * does not depend on that agreement: an item is claimed only if it has no owner.
  */
 import type { LeaseId } from "../../../client/kv.ts";
-import type { DistributionState } from "./distribution-keys.ts";
+import type { DistributionState } from "./distribution-state.ts";
 
 export interface Assignment {
   /** How many items the replica should own. */
@@ -13,16 +13,10 @@ export interface Assignment {
   readonly claims: readonly string[];
 }
 
-/** Returns the items of each live replica, oldest replica first. Omits removed items. */
-export function itemsByReplica({ items, owners, replicas }: DistributionState): Map<LeaseId | undefined, string[]> {
-  const owned = new Map(replicas.map(({ lease }) => [lease, [] as string[]]));
-  for (const item of items) owned.get(owners.get(item)?.lease)?.push(item);
-  return owned;
-}
-
 export function assign(state: DistributionState, lease: LeaseId): Assignment {
-  const { items, owners, shares } = state;
-  const seated = Array.from(itemsByReplica(state), ([id, { length }]) => ({ id, count: length })).slice(0, shares);
+  const { items, shares } = state;
+  const leases = new Set(state.replicas.map((replica) => replica.lease!));
+  const seated = Array.from(leases, (id) => ({ id, count: state.countItems(id) })).slice(0, shares);
   const base = Math.floor(items.size / shares);
   const remainder = items.size % shares;
   // Each extra item of the remainder stays with a replica that already owns more than the base, so that it does not move. Any
@@ -36,7 +30,7 @@ export function assign(state: DistributionState, lease: LeaseId): Assignment {
     const quota = base + Number(larger.has(replica));
     const deficit = Math.max(0, quota - replica.count);
     if (replica.id === lease) {
-      const unowned = deficit === 0 ? [] : [...items].filter((item) => !owners.has(item));
+      const unowned = deficit === 0 ? [] : [...state.unowned].sort();
       return { quota, claims: unowned.slice(offset, offset + deficit) };
     }
     offset += deficit;

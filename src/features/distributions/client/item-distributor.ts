@@ -130,8 +130,7 @@ export class ItemDistributor extends Supervisor implements Distributor {
     const state = this.#tenure?.state;
     const values = { owned: this.owned.length, starts: this.#starts };
     if (state === undefined) return { kind: "distribution", name: this.name, values };
-    const unowned = [...state.items].filter((item) => !state.owners.has(item)).length;
-    return { kind: "distribution", name: this.name, values: { ...values, items: state.items.size, unowned } };
+    return { kind: "distribution", name: this.name, values: { ...values, items: state.items.size, unowned: state.unowned.size } };
   };
 
   #report(error: unknown, item: string | undefined): void {

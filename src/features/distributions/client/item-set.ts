@@ -2,13 +2,14 @@
 import { overLimitError } from "../../../errors.ts";
 import { CALL_OPTIONS, checkOptions, checkList, checkName, checkSegment } from "../../../client/validation.ts";
 import type { Distribution, DistributionStatus, ItemOwner } from "../api.ts";
-import type { CallOptions } from "../../../client/kv.ts";
+import type { CallOptions, LeaseId } from "../../../client/kv.ts";
 import type { Op } from "../../../client/transaction.ts";
 import type { Scope } from "../../../client/scope/scope.ts";
-import { itemsByReplica } from "./assignment.ts";
-import { DistributionKeys, itemOf } from "./distribution-keys.ts";
+import { forEachInSlices } from "../../../host/async/slices.ts";
+import { DistributionKeys, itemOf, keyOf } from "./distribution-keys.ts";
+import { DistributionState } from "./distribution-state.ts";
 
-/** Maximum number of items. Each replica keeps a copy of their keys, and scans it on every change. */
+/** Maximum number of items. Each replica keeps a copy of their keys. */
 const DISTRIBUTION_ITEMS_MAX = 10_000;
 /** Number of items per transaction, which keeps it within etcd's default of 128 operations. */
 const DISTRIBUTION_BATCH_ITEMS_MAX = 60;
@@ -52,9 +53,10 @@ export class ItemSet implements Distribution {
 
   async getStatus(options: CallOptions = {}): Promise<DistributionStatus> {
     checkOptions(options, CALL_OPTIONS, "options");
-    const kvs = await Array.fromAsync(this.#scope.client.scan({ prefix: this.prefix }, options));
-    const state = this.#keys.parse(kvs);
-    const owned = itemsByReplica(state);
+    const state = new DistributionState(this.#keys);
+    for await (const kv of this.#scope.client.scan({ prefix: this.prefix }, options)) state.add(kv);
+    const owned = new Map<LeaseId | undefined, string[]>(state.replicas.map(({ lease }) => [lease, []]));
+    for (const item of state.items) owned.get(state.owners.get(item)?.lease)?.push(item);
     return {
       replicas: state.replicas.map((kv, at) => ({
         owner: kv.text(),
@@ -97,10 +99,24 @@ export function toItems(items: readonly string[]): string[] {
   return [...new Set<string>(items)];
 }
 
-/** Splits items into batches that fit in a transaction with two operations or comparisons per item. */
-export function toBatches<T>({ host }: Scope, items: readonly T[]): T[][] {
+/**
+ * Sends the items in batches that fit in a transaction with two operations or comparisons per item, without waiting for one
+ * before the next.
+ */
+export async function sendInBatches<T>(
+  { host }: Scope,
+  items: readonly T[],
+  send: (batch: T[]) => Promise<unknown>,
+): Promise<void> {
   const size = Math.max(1, Math.min(DISTRIBUTION_BATCH_ITEMS_MAX, Math.floor(host.maxTxnOps / 2)));
-  return Array.from({ length: Math.ceil(items.length / size) }, (_, at) => items.slice(at * size, (at + 1) * size));
+  const batches = Array.from({ length: Math.ceil(items.length / size) }, (_, at) => items.slice(at * size, (at + 1) * size));
+  const sent: Promise<unknown>[] = [];
+  await forEachInSlices(host.clock, batches, (batch) => {
+    const sending = send(batch);
+    sending.catch(() => {}); // It may reject before the last batch is sent, and is awaited below.
+    sent.push(sending);
+  });
+  await Promise.all(sent);
 }
 
 async function writeItems(
@@ -109,13 +125,13 @@ async function writeItems(
   toOps: (item: string) => Op[],
   call: CallOptions,
 ): Promise<void> {
-  await Promise.all(toBatches(scope, items).map((batch) => scope.client.txn({ success: batch.flatMap(toOps) }, call)));
+  await sendInBatches(scope, items, (batch) => scope.client.txn({ success: batch.flatMap(toOps) }, call));
 }
 
 async function readItems({ client }: Scope, prefix: string, options: CallOptions): Promise<Set<string>> {
   // A transaction is linearizable regardless of the client's default.
   const { results } = await client.txn({ success: [{ range: { prefix }, keysOnly: true }] }, options);
-  return new Set(results[0]!.kvs.flatMap((kv) => itemOf(kv, prefix) ?? []));
+  return new Set(results[0]!.kvs.flatMap((kv) => itemOf(keyOf(kv), prefix) ?? []));
 }
 
 function checkItemCount(name: string, count: number): void {

@@ -5,10 +5,12 @@ import type { ItemHandler } from "../api.ts";
 import type { CallOptions } from "../../../client/kv.ts";
 import type { Lease } from "../../../client/lease.ts";
 import type { Op, Txn, TxnResult } from "../../../client/transaction.ts";
+import { withoutStack } from "../../../host/async/caller-stack.ts";
 import { Cancellation } from "../../../host/async/cancellation.ts";
 import { TaskTenure, type RunHolder } from "../../tasks/client/task-tenure.ts";
 import { isOutage } from "../../../client/scope/feature-errors.ts";
-import type { Supervisor } from "../../../client/supervision/supervisor.ts";
+import type { StepResult, Supervisor } from "../../../client/supervision/supervisor.ts";
+import type { DistributionKeys } from "./distribution-keys.ts";
 import type { Scope } from "../../../client/scope/scope.ts";
 import { OUTAGE_RETRY_DELAY_MS } from "../../../client/limits.ts";
 
@@ -26,6 +28,7 @@ export interface ReplicaSettings {
 export interface ItemHost {
   readonly supervisor: Supervisor;
   readonly scope: Scope;
+  readonly keys: DistributionKeys;
   readonly lease: Lease;
   /** Canceled with LOST once the replica cannot rely on its lease. */
   readonly lost: Cancellation;
@@ -34,6 +37,8 @@ export interface ItemHost {
   readonly settings: ReplicaSettings;
   /** Checks the lease's deadline directly, because its timer may not have fired yet. */
   checkLease(): void;
+  /** Called once the item has stopped, with the error if it could not be released. */
+  onItemDone(item: string, error?: unknown): void;
 }
 
 export class OwnedItem implements RunHolder {
@@ -42,49 +47,80 @@ export class OwnedItem implements RunHolder {
   /** Canceled with LOST once the replica cannot rely on the owner key, including on release. */
   readonly cancellation: Cancellation = new Cancellation();
   readonly #host: ItemHost;
-  readonly #key: string;
   readonly #tenure: TaskTenure<OwnedItem>;
+  #stopReason: string | undefined;
 
-  constructor(host: ItemHost, item: string, key: string, token: number) {
+  constructor(host: ItemHost, item: string, token: number) {
     this.#host = host;
     this.item = item;
-    this.#key = key;
     this.token = token;
     const report = (error: unknown): void =>
       host.settings.report(error, host.lost.isCancelled() && error === host.lost.reason ? undefined : item);
-    this.#tenure = new TaskTenure({ holder: this, supervisor: host.supervisor, report });
-    this.cancellation.onCancel(this.cancellation.cancelWith(host.lost));
-    this.cancellation.onCancel(this.#tenure.cancellation.cancelWith(host.ended));
+    this.#tenure = new TaskTenure({ holder: this, supervisor: host.supervisor, stopping: host.ended, report });
+    this.cancellation.cancelWith(host.lost);
+  }
+
+  get #key(): string {
+    return this.#host.keys.owners + this.item;
   }
 
   get isStopping(): boolean {
-    return this.#tenure.cancellation.isCancelled();
+    return this.#stopReason !== undefined || this.#tenure.cancellation.isCancelled();
   }
 
-  /** Resolves once the item has stopped and is released. Rejects if it cannot be released. */
-  async run(): Promise<void> {
-    const { scope, supervisor, settings } = this.#host;
-    const { work, restartDelayMs } = settings;
-    await supervisor.repeat(this.#tenure.cancellation, async () => {
-      if (this.#tenure.hasEnded()) return;
-      const hasReturned = await this.#tenure.run((context) => work(this.item, context));
-      await this.#tenure.cancellation.sleep(scope.host.clock, Math.max(1, restartDelayMs));
-      return hasReturned ? undefined : { failedAndWaitedMs: restartDelayMs };
+  /** Runs the function until the item is stopped, and then releases the item. */
+  start(): void {
+    const { scope, supervisor } = this.#host;
+    scope.pacers.starts.run(() => {
+      void supervisor.repeat(this.#tenure.cancellation, () => this.#runOnce()).then(() => this.#finish());
     });
-    assert(this.#tenure.runs.size === 0, "an item is released only after its function has settled");
-    this.markLost("it was released");
-    await this.#release();
+  }
+
+  #runOnce(): Promise<StepResult> {
+    // The stop may still be waiting for its turn.
+    if (this.#stopReason !== undefined) this.#tenure.cancellation.cancel(() => this.#stopError());
+    if (this.#tenure.hasEnded()) return Promise.resolve();
+    const { work } = this.#host.settings;
+    return this.#tenure.run((context) => work(this.item, context)).then((hasReturned) => this.#awaitRestart(hasReturned));
+  }
+
+  async #awaitRestart(hasReturned: boolean): Promise<StepResult> {
+    const { scope, settings } = this.#host;
+    await this.#tenure.cancellation.sleep(scope.host.clock, Math.max(1, settings.restartDelayMs));
+    return hasReturned ? undefined : { failedAndWaitedMs: settings.restartDelayMs };
+  }
+
+  async #finish(): Promise<void> {
+    try {
+      assert(this.#tenure.runs.length === 0, "an item is released only after its function has settled");
+      this.markLost("it was released");
+      await this.#release();
+    } catch (error) {
+      return this.#host.onItemDone(this.item, error);
+    }
+    this.#host.onItemDone(this.item);
+  }
+
+  /** Must be called when the replica has ended. */
+  onReplicaEnded(): void {
+    this.#host.scope.pacers.stops.run(() => this.#tenure.cancellation.cancelWith(this.#host.ended));
   }
 
   /** Aborts the signal. The item remains owned until the function settles. */
   stop(reason: string): void {
-    this.#tenure.cancellation.cancel(() => new EngineError("CLOSED", `item ${this.item} ${reason}`, {}));
+    if (this.isStopping) return;
+    this.#stopReason = reason;
+    this.#host.scope.pacers.stops.run(() => this.#tenure.cancellation.cancel(() => this.#stopError()));
+  }
+
+  #stopError(): EngineError {
+    return withoutStack(() => new EngineError("CLOSED", `item ${this.item} ${this.#stopReason}`, {}));
   }
 
   markLost(reason = "its owner key was deleted or overwritten"): void {
     const { item: name, token } = this;
-    this.cancellation.cancel(
-      () => new EngineError("LOST", `item ${name} was lost: ${reason}`, { resource: "item", name, token }),
+    this.cancellation.cancel(() =>
+      withoutStack(() => new EngineError("LOST", `item ${name} was lost: ${reason}`, { resource: "item", name, token })),
     );
   }
 

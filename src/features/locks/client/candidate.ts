@@ -1,17 +1,17 @@
 /** One entry in a lock's queue, with its lease: first as a waiter, then as the holder. */
-import { EngineError, messageOf } from "../../../errors.ts";
+import { EngineError } from "../../../errors.ts";
 import type { Clock, Timer } from "../../../host/time/clock.ts";
 import type { Placement } from "../../../client/internal-calls.ts";
 import type { CallOptions, Revision } from "../../../client/kv.ts";
 import { LEASE_CLOSE_TIMEOUT_MS } from "../../../client/limits.ts";
 import type { Lease } from "../../../client/lease.ts";
 import type { Comparison, Op, Txn, TxnResult } from "../../../client/transaction.ts";
-import type { WatchBatch } from "../../../client/watch.ts";
+import type { KeyState } from "../../../client/watches/key-observer.ts";
 import { withoutStack } from "../../../host/async/caller-stack.ts";
 import { Cancellation } from "../../../host/async/cancellation.ts";
 import type { ObservedLease } from "../../../client/scope/lease-pool.ts";
 import type { Scope } from "../../../client/scope/scope.ts";
-import { departedSuffix, formatCandidateKey } from "./lock-keys.ts";
+import { formatCandidateKey } from "./lock-keys.ts";
 import { describeRequest, type LockRequest } from "./lock-request.ts";
 import { stampKeyOf } from "../../../core/feature-keys.ts";
 import { isOutage } from "../../../client/scope/feature-errors.ts";
@@ -97,6 +97,7 @@ export class Candidate {
 
   /** Starts watching the holder's keys, from the revision at which it acquired the lock. */
   #watchKeys(): void {
+    this.#watchTimer = undefined;
     for (const name of this.request.names) this.#watchKeyIn(name);
     this.#stampLater();
   }
@@ -105,6 +106,7 @@ export class Candidate {
   #stampLater(): void {
     if (this.cancellation.isCancelled() || this.#scope.host.isEtcd === true) return;
     this.#stampTimer = this.#clock.setTimer(LOCK_STAMP_DELAY_MS, () => {
+      this.#stampTimer = undefined;
       this.#isStamped = true;
       const { kind, names } = this.request;
       const value = formatStamp({ kind, at: this.#clock.wallNow() - (this.#clock.now() - this.#heldAt) });
@@ -117,20 +119,17 @@ export class Candidate {
   }
 
   #watchKeyIn(name: string): void {
-    const isKeyLost = (batch: WatchBatch): boolean => {
-      if (batch.kind === "progress") return false;
-      if (batch.kind === "events") return batch.events.some((event) => departedSuffix(name, event) !== undefined);
-      // Restoring a backup can resurrect an older candidate.
-      return batch.reason === "restored" || batch.kvs[0]?.createRevision !== this.token || batch.kvs[0].lease !== this.#lease.id;
-    };
-    const watchUntilLost = async (): Promise<void> => {
-      const options = { fromRevision: this.#heldAtRevision + 1, ifCompacted: "reset", progressMs: 0 } as const;
-      await this.cancellation.consumeWatch(this.#scope.client.watch(this.keyIn(name), options), isKeyLost);
-    };
-    watchUntilLost().then(
-      () => this.markLost(KEY_LOST_REASON),
-      (error: unknown) => this.markLost(`failed to watch its key: ${messageOf(error)}`),
-    );
+    this.#scope.internalCalls.observeKey(this.#scope.namespace + this.keyIn(name), {
+      fromRevision: this.#heldAtRevision + 1,
+      until: this.cancellation,
+      onState: (state) => this.#checkKey(state),
+      onError: (error) => this.markLost(`failed to watch its key: ${error.message}`),
+    });
+  }
+
+  #checkKey({ kv, reason }: KeyState): void {
+    // Restoring a backup can resurrect an older candidate.
+    if (reason === "restored" || kv?.createRevision !== this.token || kv.lease !== this.#lease.id) this.markLost(KEY_LOST_REASON);
   }
 
   onHoldTimeout(): void {

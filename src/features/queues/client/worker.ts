@@ -93,7 +93,7 @@ export class Worker extends Supervisor implements QueueWorker, WorkerContext {
     const waitBriefly = (): void =>
       void deadline.onCancel(deadline.cancelAfter(this.scope.host.clock, ABORT_WAIT_MS, () => lost.reason!));
     deadline.onCancel(lost.onCancel(waitBriefly));
-    deadline.onCancel(deadline.cancelWith(this.shutdown.ended));
+    deadline.cancelWith(this.shutdown.ended);
     await Promise.race([drained.wait(), deadline.wait()]);
     deadline.cancelWith(stopping);
     return drained.isCancelled();

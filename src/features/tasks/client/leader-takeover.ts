@@ -104,7 +104,7 @@ export class LeaderTakeover {
   async #waitForChange(holder: KeyValue | undefined, revision: Revision, until: Cancellation): Promise<boolean> {
     const { client, host } = this.#scope;
     const wait = new Cancellation();
-    wait.onCancel(wait.cancelWith(until));
+    wait.cancelWith(until);
     wait.onCancel(wait.cancelAfter(host.clock, holder ? TAKEOVER.stableMs : TAKEOVER.absenceMs, () => closedError("wait")));
     const waitFor = (target: Key | KeyRange, isChange: (event: WatchEvent) => boolean): Promise<void> =>
       wait.consumeWatch(

@@ -4,20 +4,21 @@
  */
 import type { LeadershipHandle } from "../../../client/cluster/own-leadership.ts";
 import type { StatusTracker } from "../../../client/cluster/status-tracker.ts";
-import { closedError } from "../../../client/scope/feature-errors.ts";
+import type { Value } from "../../../client/kv.ts";
 import type { Scope } from "../../../client/scope/scope.ts";
-import { checkCallback, checkOptions } from "../../../client/validation.ts";
+import { checkOptions } from "../../../client/validation.ts";
 import { EngineError } from "../../../errors.ts";
-import { Cancellation, onAbort } from "../../../host/async/cancellation.ts";
-import type { Clock, Timer } from "../../../host/time/clock.ts";
+import { Cancellation } from "../../../host/async/cancellation.ts";
+import type { Clock } from "../../../host/time/clock.ts";
 import { readClocks } from "../../../protocol/leases/lease-deadline.ts";
-import { BACKGROUND_OPTIONS } from "../../../client/supervision/supervisor.ts";
+import { BACKGROUND_OPTIONS, type StepResult } from "../../../client/supervision/supervisor.ts";
 import type { LockContext } from "../../locks/api.ts";
 import type { Singleton, WhileLeaderOptions } from "../api.ts";
 import { LEADER_APP_LAG_MS_DEFAULT, PREDECESSOR_GRACE_MS, TAKEOVER } from "../limits.ts";
 import { LeaderTakeover } from "./leader-takeover.ts";
 import { formatClaim, removePredecessors } from "./predecessors.ts";
-import { startSingleton } from "./singleton.ts";
+import { logFailedRun, SingletonTask, type TaskFunction } from "./singleton.ts";
+import type { TaskTenure } from "./task-tenure.ts";
 
 const KNOWN_OPTIONS: ReadonlySet<string> = new Set([
   ...BACKGROUND_OPTIONS,
@@ -32,46 +33,65 @@ export function startLeaderTask(
   status: StatusTracker,
   name: string,
   options: WhileLeaderOptions,
-  work: (context: LockContext) => unknown,
+  work: TaskFunction,
 ): Singleton {
   checkOptions(options, KNOWN_OPTIONS, "options");
-  checkCallback(work, "fn");
-  const { clock } = scope.host;
-  const takeover = new LeaderTakeover(scope, status, name);
-  let current: { readonly term: number; readonly tenure: Cancellation };
-  const runForTenure = async (context: LockContext): Promise<void> => {
-    const { term, tenure } = current;
+  return new LeaderTask(scope, status, name, options, work).open();
+}
+
+class LeaderTask extends SingletonTask {
+  readonly #status: StatusTracker;
+  readonly #takeover: LeaderTakeover;
+  /** The term of the latest tenure. */
+  #term = 0;
+  #tenure: Cancellation | undefined;
+
+  constructor(scope: Scope, status: StatusTracker, name: string, options: WhileLeaderOptions, work: TaskFunction) {
+    const { maxAppLagMs = LEADER_APP_LAG_MS_DEFAULT } = options;
+    super(scope, name, { ...options, maxAppLagMs, rebalance: false }, work);
+    this.#status = status;
+    this.#takeover = new LeaderTakeover(scope, status, name);
+  }
+
+  protected override async waitUntilEligible(tenure: Cancellation, owner: Value): Promise<Value> {
+    const status = this.#status;
+    this.#term = await waitForLeadership(status, this.name, tenure, this.#takeover);
+    this.#tenure = tenure;
+    const leadership = status.ownLeadership.follow(this.#term);
+    tenure.onCancel(leadership.release);
+    const claim = { owner: owner as string, memberId: status.node.memberId, term: this.#term };
+    const startedAt = readClocks(this.scope.host.clock);
+    // The tenure would retain its signal, which is large.
+    const removing = new Cancellation();
+    const undo = removing.cancelWith(tenure);
+    await removePredecessors(this.scope, status, this.name, claim, removing).finally(undo);
+    leadership.confirm(startedAt);
+    return formatClaim(claim);
+  }
+
+  protected override runWhileHeld(tenure: TaskTenure): Promise<StepResult> {
+    const error = this.#takeover.takeExplanation();
+    if (error === undefined) return super.runWhileHeld(tenure);
+    return logFailedRun(this.scope, tenure, { outcome: "lost", error, durationMs: 0 }).then(() => super.runWhileHeld(tenure));
+  }
+
+  protected override async callWork(context: LockContext, run: Cancellation): Promise<void> {
+    const { clock } = this.scope.host;
     // A closing function outlasts its tenure, and may still ask about the leadership.
-    const leadership = status.ownLeadership.follow(term);
-    const stable = clock.setTimer(TAKEOVER.stableMs, () => takeover.onStable());
+    const leadership = this.#status.ownLeadership.follow(this.#term);
+    const startedAt = clock.now();
     let hasFailed = true;
     try {
-      await abandonIfStuck(clock, name, context.signal, work(withLeadership(context, name, leadership, tenure)));
-      // A function that has returned may have left timers or listeners, which rely on the signal.
-      await new Promise<void>((resolve) => onAbort(context.signal, resolve));
+      const running = super.callWork(withLeadership(context, this.name, leadership, this.#tenure!), run);
+      await untilStopped(clock, this.name, run, Promise.resolve(running));
       hasFailed = false;
     } finally {
-      const { reason } = context.signal;
-      if (EngineError.is(reason, "LOST") ? reason.details.resource !== "leadership" : hasFailed) takeover.onFailure();
-      stable.cancel();
+      if (clock.now() - startedAt >= TAKEOVER.stableMs) this.#takeover.onStable();
+      const { reason } = run;
+      if (EngineError.is(reason, "LOST") ? reason.details.resource !== "leadership" : hasFailed) this.#takeover.onFailure();
       leadership.release();
     }
-  };
-  const { maxAppLagMs = LEADER_APP_LAG_MS_DEFAULT } = options;
-  return startSingleton(scope, name, { ...options, maxAppLagMs, rebalance: false }, runForTenure, {
-    takeExplanation: () => takeover.takeExplanation(),
-    waitUntilEligible: async (tenure, owner) => {
-      const term = await waitForLeadership(status, name, tenure, takeover);
-      current = { term, tenure };
-      const leadership = status.ownLeadership.follow(term);
-      tenure.onCancel(leadership.release);
-      const claim = { owner: owner as string, memberId: status.node.memberId, term };
-      const startedAt = readClocks(clock);
-      await removePredecessors(scope, status, name, claim, tenure);
-      leadership.confirm(startedAt);
-      return formatClaim(claim);
-    },
-  });
+  }
 }
 
 /** A successor does not wait for the lock's lease, so the function can rely on the lock only while its member leads. */
@@ -94,26 +114,30 @@ function lostError(name: string): EngineError {
 }
 
 /**
- * Settles as `running` does, but rejects if that outlasts the loss of the leadership for as long as a successor waits. Otherwise
- * the work would run nowhere once this member leads again. close() has its own grace period.
+ * Resolves once the function has returned and the run is canceled, because a function may have left timers or listeners that
+ * rely on its signal. Rejects as `running` does, or if that outlasts the loss of the leadership for as long as a successor
+ * waits. Otherwise the work would run nowhere once this member leads again. close() has its own grace period.
  */
-async function abandonIfStuck(clock: Clock, name: string, signal: AbortSignal, running: unknown): Promise<void> {
-  const stuck = new Cancellation();
+function untilStopped(clock: Clock, name: string, run: Cancellation, running: Promise<unknown>): Promise<void> {
+  return new Promise((resolve, reject) => {
+    running.catch(reject);
+    run.onCancel(() => {
+      const timer = EngineError.is(run.reason, "LOST")
+        ? clock.setTimer(PREDECESSOR_GRACE_MS, () => reject(stuckError(name)))
+        : undefined;
+      running.finally(() => timer?.cancel()).then(() => resolve(), reject);
+    });
+  });
+}
+
+function stuckError(name: string): EngineError {
   const timeoutMs = PREDECESSOR_GRACE_MS;
   const message = `the function of ${name} still runs ${timeoutMs} ms after its signal aborted, and may overlap the next run`;
-  let timer: Timer | undefined;
-  const undo = onAbort(signal, () => {
-    if (!EngineError.is(signal.reason, "LOST")) return;
-    timer = clock.setTimer(timeoutMs, () =>
-      stuck.cancel(() => new EngineError("TIMEOUT", message, { timeoutMs, waitedFor: "function" })),
-    );
-  });
-  try {
-    await stuck.race(Promise.resolve(running));
-  } finally {
-    undo();
-    timer?.cancel();
-  }
+  return new EngineError("TIMEOUT", message, { timeoutMs, waitedFor: "function" });
+}
+
+function ownTerm({ leader, node }: StatusTracker): number | undefined {
+  return leader.value?.id === node.memberId ? leader.value.term : undefined;
 }
 
 /** Resolves with the term once this member leads, and cancels `tenure` when that ends. */
@@ -123,23 +147,26 @@ async function waitForLeadership(
   tenure: Cancellation,
   takeover: LeaderTakeover,
 ): Promise<number> {
-  const ownTerm = (): number | undefined => {
-    const leader = status.leader.value;
-    return leader?.id === status.node.memberId ? leader.term : undefined;
-  };
-  const waitUntil = async (condition: () => boolean): Promise<void> => {
-    for await (const _ of status.leader.subscribe(tenure.signal)) if (condition()) return;
-    // The stream also ends with its engine, which then closes this task.
-    await tenure.wait();
-  };
-  while (ownTerm() === undefined) {
+  while (ownTerm(status) === undefined) {
     const leader = status.leader.value;
     const standby = new Cancellation();
+    standby.cancelWith(tenure);
+    standby.cancelWith(status.leader.changed);
     if (leader !== undefined) void takeover.supervise(leader, standby);
-    await waitUntil(() => status.leader.value !== leader).finally(() => standby.cancel(() => closedError("standby")));
+    await standby.wait();
     tenure.throwIfCancelled();
   }
-  const term = ownTerm()!;
-  void waitUntil(() => ownTerm() !== term).then(() => tenure.cancel(() => lostError(name)));
+  const term = ownTerm(status)!;
+  cancelAfterTerm(status, name, tenure, term);
   return term;
+}
+
+function cancelAfterTerm(status: StatusTracker, name: string, tenure: Cancellation, term: number): void {
+  if (ownTerm(status) !== term) return tenure.cancel(() => lostError(name));
+  const undoCleanUp = tenure.onCancel(
+    status.leader.changed.onCancel(() => {
+      undoCleanUp();
+      cancelAfterTerm(status, name, tenure, term);
+    }),
+  );
 }

@@ -15,9 +15,10 @@ import { checkOptions, checkCallback, CALL_OPTIONS } from "../../../client/valid
 import type { Presence, RegisterOptions } from "../api.ts";
 import type { CallOptions, Key, Revision, Value } from "../../../client/kv.ts";
 import type { Lease, LeaseOptions } from "../../../client/lease.ts";
-import type { WatchBatch } from "../../../client/watch.ts";
+import { lossOf } from "../../../client/scope/lease-loss.ts";
+import type { KeyState } from "../../../client/watches/key-observer.ts";
 import { Cancellation } from "../../../host/async/cancellation.ts";
-import { isLeaseMissing } from "../../../client/scope/feature-errors.ts";
+import { closedError, isLeaseMissing } from "../../../client/scope/feature-errors.ts";
 import { toWaitOptions } from "../../locks/client/locks.ts";
 import { waitForCluster } from "../../../client/cluster/cluster-wait.ts";
 import { OUTLASTS_OUTAGES } from "../../../client/internal-calls.ts";
@@ -33,9 +34,9 @@ export async function registerKey(scope: Scope, key: Key, value: Value, options:
   if (onError !== undefined) checkCallback(onError, "onError");
   const { timeoutMs, signal } = toWaitOptions(options, host.timeoutMs);
   const leaseOptions = { ttlMs, maxAppLagMs, [OUTLASTS_OUTAGES]: true };
-  const entry = { key: new Uint8Array(toBytes(key, "key")), value: new Uint8Array(toBytes(value, "value")) };
+  const entry = { key: toImmutable(key, "key"), value: toImmutable(value, "value") };
   const clock = timeoutClock(host.clock, options.timeoutMs);
-  return await waitForCluster(host, `register("${Buffer.from(entry.key).toString()}")`, options, async () => {
+  const attempt = async (): Promise<Presence> => {
     const deadline = clock.now() + timeoutMs;
     const lease = await client.lease(toFeatureLease(host, { ...leaseOptions, timeoutMs: options.timeoutMs, signal }));
     try {
@@ -46,23 +47,31 @@ export async function registerKey(scope: Scope, key: Key, value: Value, options:
       await lease.close();
       throw error;
     }
-  });
+  };
+  const call = `register("${Buffer.from(entry.key).toString()}")`;
+  return await new Promise((resolve) => scope.pacers.starts.run(() => resolve(waitForCluster(host, call, options, attempt))));
+}
+
+/** Validates a key or a value. Bytes are copied, but a string is kept, because it is much smaller than a buffer of its own. */
+function toImmutable(given: string | Uint8Array, argument: string): string | Uint8Array {
+  const bytes = toBytes(given, argument);
+  return typeof given === "string" ? given : new Uint8Array(bytes);
 }
 
 interface InitialPut {
-  readonly key: Uint8Array;
-  readonly value: Uint8Array;
+  readonly key: Key;
+  readonly value: Value;
   readonly lease: Lease;
   readonly leaseOptions: LeaseOptions;
   readonly revision: Revision;
 }
 
 class PresenceKey extends Supervisor implements Presence {
-  readonly #key: Uint8Array;
+  readonly #key: Key;
   readonly #leaseOptions: LeaseOptions;
   /** The revision of the initial put, until the first tenure has started. */
   #initialRevision: Revision | undefined;
-  #value: Uint8Array;
+  #value: Value;
   #lease: Lease;
   /** A lost lease to which the key may still be attached. */
   #previousLease: Lease | undefined;
@@ -80,7 +89,7 @@ class PresenceKey extends Supervisor implements Presence {
   }
 
   get key(): string {
-    const text = decodeText(this.#key);
+    const text = decodeText(Buffer.from(this.#key));
     if (text === undefined) throw invalidArgument("key", "not valid UTF-8");
     return text;
   }
@@ -93,6 +102,7 @@ class PresenceKey extends Supervisor implements Presence {
     checkOptions(options, CALL_OPTIONS, "options");
     this.shutdown.stopping.throwIfCancelled();
     const previous = this.#value;
+    // A new array, whose identity tells concurrent updates apart.
     const newValue = new Uint8Array(toBytes(value, "value"));
     this.#value = newValue;
     try {
@@ -106,15 +116,17 @@ class PresenceKey extends Supervisor implements Presence {
     }
   }
 
-  protected async runTenure(): Promise<void> {
+  protected runTenure(): Promise<void> {
     const revision = this.#initialRevision;
     this.#initialRevision = undefined;
-    try {
-      await this.#watchKey(revision ?? (await this.#restore()));
-    } catch (error) {
-      if (isLeaseMissing(error)) await this.#lease.close();
-      throw error;
-    }
+    if (revision !== undefined) return this.#watchKey(revision);
+    return this.#restore().then(
+      (restoredAt) => this.#watchKey(restoredAt),
+      async (error: unknown) => {
+        if (isLeaseMissing(error)) await this.#lease.close();
+        throw error;
+      },
+    );
   }
 
   protected override async cleanUp(): Promise<void> {
@@ -162,20 +174,29 @@ class PresenceKey extends Supervisor implements Presence {
   }
 
   /** Tracks whether the key is ours until the key is deleted, the lease is lost or the presence is closed. */
-  async #watchKey(revision: Revision): Promise<void> {
-    const needsRestore = (batch: WatchBatch): boolean => {
-      if (batch.kind !== "events") return batch.kind === "reset";
-      const event = batch.events.at(-1)!;
-      const wasOwned = this.#ownsKey;
-      this.#ownsKey = event.kind === "put" && event.kv.lease === this.#lease.id;
-      if (wasOwned && !this.#ownsKey && event.kind === "put") this.#reportOverwrite();
-      return event.kind === "delete";
-    };
-    const watch = this.scope.client.watch(this.#key, { fromRevision: revision + 1, ifCompacted: "reset", progressMs: 0 });
-    const ended = new Cancellation();
-    await ended
-      .consumeWatch(watch, needsRestore)
-      .finally(ended.cancelOnAbort(this.#lease.signal))
-      .finally(ended.cancelWith(this.shutdown.stopping));
+  #watchKey(revision: Revision): Promise<void> {
+    const until = new Cancellation();
+    until.cancelWith(lossOf(this.#lease));
+    until.cancelWith(this.windingDown);
+    const { promise, resolve, reject } = Promise.withResolvers<void>();
+    until.onCancel(resolve);
+    this.scope.internalCalls.observeKey(Buffer.concat([Buffer.from(this.scope.namespace), Buffer.from(this.#key)]), {
+      fromRevision: revision + 1,
+      until,
+      onState: (state) => void (this.#needsRestore(state) && until.cancel(() => closedError("observer"))),
+      onError: (error) => {
+        reject(error);
+        until.cancel(() => error);
+      },
+    });
+    return promise;
+  }
+
+  #needsRestore({ kv, reason }: KeyState): boolean {
+    if (reason !== "event") return true;
+    const wasOwned = this.#ownsKey;
+    this.#ownsKey = kv?.lease === this.#lease.id;
+    if (wasOwned && !this.#ownsKey && kv !== undefined) this.#reportOverwrite();
+    return kv === undefined;
   }
 }

@@ -34,7 +34,7 @@ export interface ScheduleOrigin {
   /** The cluster ID at that time, or "" if unknown. */
   readonly clusterId: string;
   /** The `confirmed` mark that this replica last saw, in any tenure. */
-  lastConfirmed?: number;
+  lastConfirmed: number | undefined;
 }
 
 interface StoredRecord extends ScheduleMarks {

@@ -8,7 +8,8 @@ import { dateOf, type Clock } from "../../../host/time/clock.ts";
 import type { ScheduleContext, ScheduleOptions, SkippedRun } from "../api.ts";
 import { Cancellation } from "../../../host/async/cancellation.ts";
 import { closedError, invokeCallback } from "../../../client/scope/feature-errors.ts";
-import type { Scope } from "../../../client/scope/scope.ts";
+import type { Supervisor } from "../../../client/supervision/supervisor.ts";
+import { traceRun } from "./exclusive-task.ts";
 import type { TaskTenure } from "./task-tenure.ts";
 import { ScheduleRecord, type ScheduleOrigin } from "./schedule-record.ts";
 import {
@@ -39,21 +40,22 @@ export interface SchedulePlan extends ScheduleOrigin, MisfirePolicy {
   readonly nextOccurrence: NextOccurrence;
   readonly maxRuns: number;
   readonly onSkipped: ScheduleOptions["onSkipped"];
-  readonly warn: (event: string) => void;
   readonly work: (context: ScheduleContext) => unknown;
 }
 
 export class ScheduleRunner {
   readonly #tenure: TaskTenure;
-  readonly #scope: Scope;
+  readonly #task: Supervisor;
   readonly #clock: Clock;
   readonly #plan: SchedulePlan;
   readonly #record: ScheduleRecord;
   /** Wall-clock time at which the latest run started. */
   #lastRunStartedAt = 0;
+  #hasReportedStall = false;
 
-  constructor(tenure: TaskTenure, scope: Scope, plan: SchedulePlan) {
-    this.#scope = scope;
+  constructor(tenure: TaskTenure, task: Supervisor, plan: SchedulePlan) {
+    const { scope } = task;
+    this.#task = task;
     this.#tenure = tenure;
     this.#clock = scope.host.clock;
     this.#plan = plan;
@@ -66,12 +68,17 @@ export class ScheduleRunner {
     serving.cancelWith(this.#tenure.cancellation);
     try {
       await this.#record.open(hasStoodBy);
-      if (this.#scope.host.isEtcd !== true) void this.#serveRunRequests(serving);
+      if (this.#task.scope.host.isEtcd !== true) this.#awaitRunRequest(serving);
       while (!this.#tenure.hasEnded()) {
         const { marks, otherTimetable, isRestored } = this.#record;
         if (otherTimetable !== undefined) await this.#replaceTimetable(otherTimetable);
         else if (marks.confirmed < marks.claimed || isRestored) await this.#reportUnconfirmed();
-        else await this.#runNextOccurrence(marks.claimed);
+        else {
+          const first = this.#plan.nextOccurrence(marks.claimed);
+          let now = this.#clock.wallNow();
+          for (; now < first && !this.#tenure.hasEnded(); now = this.#clock.wallNow()) await this.#sleepToward(first, now);
+          await this.#runNextOccurrence(marks.claimed, first, now);
+        }
       }
     } catch (error) {
       if (!this.#tenure.hasEnded()) throw error;
@@ -80,26 +87,36 @@ export class ScheduleRunner {
     }
   }
 
-  /** Starts the runs that operators request. Deleting a request claims it, so it runs at most once. Never rejects. */
-  async #serveRunRequests(serving: Cancellation): Promise<void> {
-    const { holder } = this.#tenure;
-    const key = runRequestKey(holder.request.name);
-    while (!serving.isCancelled()) {
-      try {
-        const watch = this.#scope.client.watch(key, { initial: true, ifCompacted: "reset", only: "puts", progressMs: 0 });
-        await serving.consumeWatch(watch, (batch) => batch.kind === "events" || (batch.kind === "reset" && batch.kvs.length > 0));
-        if (serving.isCancelled()) return;
-        const { succeeded } = await holder.txn({ compare: [{ key, exists: true }], success: [{ delete: key }] });
-        if (!succeeded || serving.isCancelled()) continue;
-        const now = Math.floor(this.#clock.wallNow());
-        if (this.#isAtRunLimit()) this.#record.runLog.skip(now, "overlap", true);
-        else await this.#start(now, true);
-        this.#record.runLog.flush();
-      } catch {
-        // Whatever also keeps the schedule from running is reported by its own loop.
-        await serving.sleep(this.#clock, RESTART_DELAY_MS);
-      }
-    }
+  /** Serves the next run that an operator requests, and then waits for another one. */
+  #awaitRunRequest(serving: Cancellation): void {
+    const { internalCalls, namespace } = this.#task.scope;
+    const until = new Cancellation();
+    until.cancelWith(serving);
+    internalCalls.observeKey(namespace + runRequestKey(this.#task.name), {
+      until,
+      onState: ({ kv }) => void (kv !== undefined && this.#onObserved(serving, until, true)),
+      onError: () => void this.#onObserved(serving, until, false),
+    });
+  }
+
+  /** Never rejects. Whatever also keeps the schedule from running is reported by its own loop. */
+  async #onObserved(serving: Cancellation, observing: Cancellation, isRequested: boolean): Promise<void> {
+    observing.cancel(() => closedError("observer"));
+    const pause = (): Promise<void> => serving.sleep(this.#clock, RESTART_DELAY_MS);
+    await (isRequested ? this.#serveRunRequest(serving).catch(pause) : pause());
+    if (!serving.isCancelled()) this.#awaitRunRequest(serving);
+  }
+
+  /** Deleting a request claims it, so it runs at most once. */
+  async #serveRunRequest(serving: Cancellation): Promise<void> {
+    const key = runRequestKey(this.#task.name);
+    if (this.#tenure.hasEnded()) return;
+    const { succeeded } = await this.#tenure.holder.txn({ compare: [{ key, exists: true }], success: [{ delete: key }] });
+    if (!succeeded || this.#tenure.hasEnded() || serving.isCancelled()) return;
+    const now = Math.floor(this.#clock.wallNow());
+    if (this.#isAtRunLimit()) this.#record.runLog.skip(now, "overlap", true);
+    else await this.#start(now, true);
+    this.#record.runLog.flush();
   }
 
   /**
@@ -127,10 +144,10 @@ export class ScheduleRunner {
     await this.#record.write({ claimed, confirmed: claimed });
   }
 
-  async #runNextOccurrence(claimed: number): Promise<void> {
+  /** `first` is the occurrence after `claimed`. It is due at `now`, unless the tenure has ended. */
+  async #runNextOccurrence(claimed: number, first: number, now: number): Promise<void> {
     const { nextOccurrence, runsAllMissed, misfireGraceMs } = this.#plan;
-    const first = nextOccurrence(claimed);
-    const now = await this.#sleepUntil(first);
+    this.#hasReportedStall = false;
     // A missed occurrence waits for the preceding run. Only one that falls due during a run is an
     // overlap.
     if (runsAllMissed && first <= this.#lastRunStartedAt && this.#isAtRunLimit())
@@ -154,7 +171,7 @@ export class ScheduleRunner {
   }
 
   #isAtRunLimit(): boolean {
-    return this.#tenure.runs.size >= this.#plan.maxRuns;
+    return this.#tenure.runs.length >= this.#plan.maxRuns;
   }
 
   /** Resolves once the function has been invoked. */
@@ -165,7 +182,7 @@ export class ScheduleRunner {
     return new Promise((resolve, reject) => {
       const run = this.#tenure.run((context) => {
         resolve();
-        return work({ ...context, scheduledAt: dateOf(occurrence) });
+        return traceRun(this.#task, context, () => work({ ...context, scheduledAt: dateOf(occurrence) }));
       }, onEnd);
       run.catch(reject);
     });
@@ -174,7 +191,7 @@ export class ScheduleRunner {
   #skip(occurrence: number, reason: SkippedRun["reason"], extra: Pick<SkippedRun, "lastScheduledAt"> = {}): void {
     const { onSkipped } = this.#plan;
     this.#record.runLog.skip(occurrence, reason);
-    if (onSkipped === undefined) this.#plan.warn(`skipped an occurrence (${reason}); if that is expected, pass onSkipped`);
+    if (onSkipped === undefined) this.#task.warn(`skipped an occurrence (${reason}); if that is expected, pass onSkipped`, {});
     else invokeCallback(() => onSkipped({ scheduledAt: dateOf(occurrence), reason, ...extra }), this.#tenure.report);
   }
 
@@ -194,23 +211,19 @@ export class ScheduleRunner {
       this.#skip(occurrence, reason, { lastScheduledAt: dateOf(lastOccurrenceIn(nextOccurrence, after, until)) });
   }
 
-  /** Resolves with the wall-clock time, which precedes `occurrence` only if the tenure has ended. */
-  async #sleepUntil(occurrence: number): Promise<number> {
-    for (let hasReported = false; ;) {
-      const now = this.#clock.wallNow();
-      if (now >= occurrence || this.#tenure.hasEnded()) return now;
-      const aheadMs = this.#record.marks.claimed - now;
-      if (aheadMs > SCHEDULE_CLOCK_SKEW_MS_MAX && !hasReported) {
-        hasReported = true;
-        const reason = `the last occurrence is ${aheadMs} ms ahead of the local clock, so a clock is or was wrong`;
-        this.#tenure.report(new EngineError("REJECTED", `schedule is stalled: ${reason}`, { reason }));
-      }
-      const { cancellation } = this.#tenure;
-      const stalledBefore = hasReported ? Number.NEGATIVE_INFINITY : this.#record.marks.claimed - SCHEDULE_CLOCK_SKEW_MS_MAX;
-      const dueFrom = occurrence - SCHEDULE_CLOCK_POLL_MS;
-      await (now >= dueFrom
-        ? cancellation.sleep(this.#clock, occurrence - now)
-        : pollWallClock(this.#clock, cancellation, (time) => time >= dueFrom || time < stalledBefore));
+  /** Resolves once it is time to read the wall clock again. */
+  #sleepToward(occurrence: number, now: number): Promise<void> {
+    const { claimed } = this.#record.marks;
+    if (claimed - now > SCHEDULE_CLOCK_SKEW_MS_MAX && !this.#hasReportedStall) {
+      this.#hasReportedStall = true;
+      const reason = `the last occurrence is ${claimed - now} ms ahead of the local clock, so a clock is or was wrong`;
+      this.#tenure.report(new EngineError("REJECTED", `schedule is stalled: ${reason}`, { reason }));
     }
+    const { cancellation } = this.#tenure;
+    const stalledBefore = this.#hasReportedStall ? Number.NEGATIVE_INFINITY : claimed - SCHEDULE_CLOCK_SKEW_MS_MAX;
+    const dueFrom = occurrence - SCHEDULE_CLOCK_POLL_MS;
+    return now >= dueFrom
+      ? cancellation.sleep(this.#clock, occurrence - now)
+      : pollWallClock(this.#clock, cancellation, (time) => time >= dueFrom || time < stalledBefore);
   }
 }

@@ -36,14 +36,14 @@ export interface BalancedTask {
 /** A task's entry in its balancer. */
 interface Entry {
   readonly task: BalancedTask;
-  readonly removed: Cancellation;
-  /** The queue's keys, each with whether its replica has announced that it will requeue. */
-  readonly candidates: Map<string, boolean>;
+  /** Set while the task's queue is watched. */
+  watched: Cancellation | undefined;
+  /** The queue's keys, each with whether its replica has announced that it will requeue. Set once it is watched. */
+  candidates: Map<string, boolean> | undefined;
   /** The number of replicas that are between yielding and requeuing. */
   requeuing: number;
   /** The number of replicas that compete for the task, as counted in the fair share. */
   replicas: number;
-  isWatched: boolean;
   /** When this replica last yielded or passed on the task. */
   yieldedAt: number;
   /**
@@ -64,6 +64,7 @@ export class TaskBalancer {
   /** The number of sampled tasks for each number of replicas. */
   readonly #histogram = new Map<number, number>();
   #timer: Timer | undefined;
+  #isRefilling = false;
 
   /** Namespaces share their client's balancers. */
   static of(host: FeatureHost, kind: "singleton" | "schedule"): TaskBalancer {
@@ -77,17 +78,20 @@ export class TaskBalancer {
   add(task: BalancedTask): void {
     const entry: Entry = {
       task,
-      removed: new Cancellation(),
-      candidates: new Map(),
+      watched: undefined,
+      candidates: undefined,
       requeuing: 0,
       replicas: 1,
-      isWatched: false,
       yieldedAt: Number.NEGATIVE_INFINITY,
       pinnedAt: undefined,
     };
     this.#entries.set(task, entry);
-    if (this.#entries.size > TASK_WATCHES_MAX) this.#unsampled.add(entry);
+    if (this.#sampleSize > TASK_WATCHES_MAX) this.#unsampled.add(entry);
     else this.#sample(entry);
+  }
+
+  get #sampleSize(): number {
+    return this.#entries.size - this.#unsampled.size;
   }
 
   #sample(entry: Entry): void {
@@ -102,11 +106,20 @@ export class TaskBalancer {
     if (entry === undefined) return;
     this.#entries.delete(task);
     this.#held.delete(entry);
-    entry.removed.cancel(() => closedError(`task ${task.name}`));
-    if (!this.#unsampled.delete(entry)) {
-      this.#tally(entry.replicas, -1);
-      const [next] = this.#unsampled;
-      if (next !== undefined && this.#unsampled.delete(next)) this.#sample(next);
+    entry.watched?.cancel(() => closedError(`task ${task.name}`));
+    if (!this.#unsampled.delete(entry)) this.#tally(entry.replicas, -1);
+    if (this.#isRefilling) return;
+    this.#isRefilling = true;
+    // Tasks often close together, and each would otherwise be sampled just before its own removal.
+    void Promise.resolve().then(() => this.#refillSample());
+  }
+
+  #refillSample(): void {
+    this.#isRefilling = false;
+    for (const entry of this.#unsampled) {
+      if (this.#sampleSize >= TASK_WATCHES_MAX) break;
+      this.#unsampled.delete(entry);
+      this.#sample(entry);
     }
     this.#updateTimer();
   }
@@ -147,7 +160,7 @@ export class TaskBalancer {
   #fraction(): number {
     let share = 0;
     for (const [replicas, tasks] of this.#histogram) share += tasks / replicas;
-    return share / Math.max(1, this.#entries.size - this.#unsampled.size);
+    return share / Math.max(1, this.#sampleSize);
   }
 
   #surplus(): number {
@@ -207,34 +220,36 @@ export class TaskBalancer {
 
   #recount(entry: Entry): void {
     this.#tally(entry.replicas, -1);
-    entry.replicas = Math.max(1, entry.candidates.size + entry.requeuing);
+    entry.replicas = Math.max(1, (entry.candidates?.size ?? 0) + entry.requeuing);
     this.#tally(entry.replicas, 1);
   }
 
   #watch(entry: Entry): void {
-    if (entry.isWatched || entry.task.scope.isClosed) return;
-    entry.isWatched = true;
+    if (entry.watched !== undefined || entry.task.scope.isClosed) return;
+    const watched = (entry.watched = new Cancellation());
     const { scope, name } = entry.task;
     const follow = async (): Promise<void> => {
       const watch = scope.client.watch({ prefix: `${name}/` }, { initial: true, ifCompacted: "reset", progressMs: 0 });
-      await entry.removed.consumeWatch(watch, (batch) => {
-        if (!entry.removed.isCancelled()) this.#apply(entry, batch);
+      await watched.consumeWatch(watch, (batch) => {
+        if (!watched.isCancelled()) this.#apply(entry, batch);
         return false;
       });
     };
     // Watch errors are not reported here, because the task reports any error that also keeps it from running. Until the retry,
     // the task counts as having no other candidates.
     follow().catch(async () => {
-      if (entry.removed.isCancelled()) return;
+      if (watched.isCancelled()) return;
       this.#apply(entry, { kind: "reset", kvs: [], revision: 0, reason: "initial" });
-      await entry.removed.sleep(this.#host.clock, entry.task.ttlMs);
-      entry.isWatched = entry.removed.isCancelled();
+      await watched.sleep(this.#host.clock, entry.task.ttlMs);
+      if (watched.isCancelled()) return;
+      entry.watched = undefined;
       this.#watch(entry);
     });
   }
 
   #apply(entry: Entry, batch: WatchBatch): void {
-    const { candidates, task } = entry;
+    const { task } = entry;
+    const candidates = (entry.candidates ??= new Map<string, boolean>());
     if (batch.kind === "reset") {
       candidates.clear();
       entry.requeuing = 0;

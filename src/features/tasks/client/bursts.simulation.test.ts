@@ -1,0 +1,71 @@
+/** So many tasks, registrations and items that their starts and stops are spread over several iterations. */
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import { whenAborted } from "../../../client/test/wait-helpers.ts";
+import { EngineError } from "../../../errors.ts";
+import { PACER_JOBS_PER_ITERATION } from "../../../host/async/pacer.ts";
+import { createTestCluster } from "../../../testing/test-cluster.ts";
+import type { LockContext } from "../../locks/api.ts";
+
+const NAMES = Array.from({ length: 3 * PACER_JOBS_PER_ITERATION }, (_, index) => `t${index}`);
+
+function createWork(): { readonly signals: AbortSignal[]; readonly work: (context: LockContext) => Promise<void> } {
+  const signals: AbortSignal[] = [];
+  const work = ({ signal }: LockContext): Promise<void> => {
+    signals.push(signal);
+    return whenAborted(signal);
+  };
+  return { signals, work };
+}
+
+/** @guarantee tasks */
+test("all work of a burst starts, and closing it leaves no key or lease", async () => {
+  await using cluster = await createTestCluster({ seed: 1, nodes: 1 });
+  const engine = cluster.engine("n1");
+  const { signals, work } = createWork();
+  const all = [
+    ...NAMES.map((name) => engine.singleton(`held/singleton-${name}`, work)),
+    ...NAMES.map((name) => engine.whileLeader(`held/leader-${name}`, work)),
+    engine.distribute("items", NAMES, (_, context) => work(context)),
+    ...(await Promise.all(NAMES.map((name) => engine.register(`held/${name}`, "")))),
+  ];
+  await cluster.clock.advance(3_000);
+  assert.equal(signals.length, 3 * NAMES.length);
+  const closing = Promise.all(all.map((each) => each.close()));
+  assert.ok(all.every(({ state }) => state === "closing"));
+  assert.ok(signals.filter(({ aborted }) => aborted).length <= PACER_JOBS_PER_ITERATION);
+  await Promise.all([closing, cluster.clock.advance(100)]);
+  assert.ok(signals.every(({ aborted }) => aborted));
+  assert.deepEqual(
+    [signals.length, await engine.count({ prefix: "held/" }), await engine.leases.list()],
+    [3 * NAMES.length, 0, []],
+  );
+});
+
+/** @guarantee tasks */
+test("no function gets a live signal after close(), even if its task has to wait for its turn to stop", async () => {
+  await using cluster = await createTestCluster({ seed: 1, nodes: 1 });
+  const engine = cluster.engine("n1");
+  let starts = 0;
+  const tasks = NAMES.map((name) =>
+    engine.singleton(name, ({ signal }) => {
+      // The others have acquired their locks in the same batch, or are about to.
+      if (!signal.aborted && ++starts === 1) for (const task of tasks.toReversed()) void task.close();
+    }),
+  );
+  await cluster.clock.advance(3_000);
+  assert.deepEqual([starts, tasks.every(({ state }) => state === "closed")], [1, true]);
+});
+
+/** @guarantee shared-ownership */
+test("the loss of a lease aborts all of its items at once", async () => {
+  await using cluster = await createTestCluster({ seed: 1, nodes: 1 });
+  const engine = cluster.engine("n1");
+  const { signals, work } = createWork();
+  engine.distribute("items", NAMES, { onError: () => {} }, (_, context) => work(context));
+  await cluster.clock.advance(1_000);
+  const counting = whenAborted(signals[0]!).then(() => signals.filter(({ reason }) => EngineError.is(reason, "LOST")).length);
+  await engine.leases.revoke((await engine.leases.list())[0]!);
+  await cluster.clock.advance(100);
+  assert.equal(await counting, NAMES.length);
+});

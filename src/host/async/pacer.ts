@@ -1,0 +1,62 @@
+/**
+ * Spreads a burst of jobs, such as starting 10,000 tasks, over several iterations of the event loop. It counts jobs rather than
+ * time, because most of a job's cost comes later, when its calls complete.
+ */
+import { PACER_POLL_MS } from "../limits.ts";
+import type { Clock } from "../time/clock.ts";
+
+export const PACER_JOBS_PER_ITERATION = 64;
+/** Jobs belong to one burst if they come within this time of its first. */
+const BURST_MS = 50;
+/** How far a burst may raise the backlog before its next batch waits. */
+const BACKLOG_GROWTH_MAX = 2 * PACER_JOBS_PER_ITERATION;
+/** A batch waits no longer than this, because the backlog may have another cause, or may last through an outage. */
+export const PACER_WAIT_MS_MAX = 100;
+
+export class Pacer {
+  readonly #clock: Clock;
+  readonly #backlog: () => number;
+  #burstStartedAt = Number.NEGATIVE_INFINITY;
+  #burstJobs = 0;
+  #backlogBeforeBurst = 0;
+  /** The delayed jobs, in one batch per iteration. A batch stays here while it runs. */
+  readonly #batches: (() => void)[][] = [];
+
+  /** `backlog` counts the calls in flight. Without that backpressure, their responses can pile up and arrive together. */
+  constructor(clock: Clock, backlog: () => number = () => 0) {
+    this.#clock = clock;
+    this.#backlog = backlog;
+  }
+
+  /** Runs a job at once or, during a burst, in a later iteration. Jobs run in order, and must not throw. */
+  run(job: () => void): void {
+    const last = this.#batches.at(-1);
+    if (last === undefined && this.#admit()) return job();
+    if (last === undefined) this.#deferBatch();
+    if (last !== undefined && last.length < PACER_JOBS_PER_ITERATION) last.push(job);
+    else this.#batches.push([job]);
+  }
+
+  #admit(): boolean {
+    const now = this.#clock.now();
+    if (this.#burstJobs === 0 || now - this.#burstStartedAt >= BURST_MS) {
+      this.#burstStartedAt = now;
+      this.#burstJobs = 0;
+      this.#backlogBeforeBurst = this.#backlog();
+    }
+    return ++this.#burstJobs <= PACER_JOBS_PER_ITERATION;
+  }
+
+  #deferBatch(): void {
+    this.#clock.defer(() => this.#runBatchBy(this.#clock.now() + PACER_WAIT_MS_MAX));
+  }
+
+  #runBatchBy(deadline: number): void {
+    if (this.#backlog() - this.#backlogBeforeBurst > BACKLOG_GROWTH_MAX && this.#clock.now() < deadline)
+      return void this.#clock.setTimer(PACER_POLL_MS, () => this.#runBatchBy(deadline));
+    for (const job of this.#batches[0]!) job();
+    this.#batches.shift();
+    if (this.#batches.length > 0) this.#deferBatch();
+    else this.#burstJobs = 0;
+  }
+}
