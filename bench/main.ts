@@ -27,6 +27,7 @@ import { measureIncrements, measureViewReads } from "./keys/data.ts";
 import { startEngine, type Mode } from "./harness/engine.ts";
 import { startFloor, type Floor } from "./keys/floor.ts";
 import { fixedCosts } from "./process/fixed-costs.ts";
+import { scalingCosts } from "./process/scaling.ts";
 import {
   measureSnapshotTransfer,
   measureJoin,
@@ -551,6 +552,7 @@ async function main(): Promise<number> {
     ...(flags.against === undefined ? sections : comparisons(context, flags.against)),
     ...availability(context, flags.against?.[0]),
     ...fixedCosts(context, flags.against ?? []),
+    ...scalingCosts(context, flags.against ?? []),
   };
   // The flood alone takes over half an hour.
   const names = flags.only?.split(",") ?? Object.keys(parts).filter((name) => name !== "cacheflood");

@@ -59,13 +59,18 @@ export async function measureMigration({ sides, directory, quick, report }: Comp
   const firstSaveMs: Rounds = {};
   const extraMb: Rounds = {};
   const compareMs: Rounds = {};
+  const commandMs: Rounds = {};
   const count = quick ? 1 : 3;
   const lastRound: { readonly side: Side; readonly cluster: BenchCluster }[] = [];
   const started: BenchCluster[] = [];
   try {
     const restoreMs = await measureInterleaved(targets, count, async ({ side }) => {
       const startedAt = performance.now();
-      const prepare = (dataDir: string, list: string): void => restore(side, file, dataDir, list);
+      const prepare = (dataDir: string, list: string): void => {
+        const calledAt = performance.now();
+        restore(side, file, dataDir, list);
+        (commandMs[side.name] ??= []).push(performance.now() - calledAt);
+      };
       const cluster = await BenchCluster.start(side, { members: 1, directory, prepare });
       started.push(cluster);
       const response = await cluster.withClient((client) => client.unary(RANGE, getRequest(keyAt(keys - 1), false)));
@@ -84,6 +89,7 @@ export async function measureMigration({ sides, directory, quick, report }: Comp
     report({ name: `ms for etcdctl snapshot save, ${size}`, against: "etcd", max: 1 }, saveMs);
     report({ name: "ms for that save directly after a restore and start", against: "etcd" }, firstSaveMs);
     report({ name: "peak additional resident MB during the save", max: 100 }, extraMb);
+    report({ name: "ms for the command that restores that file", against: "etcd", max: 5 }, commandMs);
     report({ name: "ms to restore that file, start, and serve the first read", against: "etcd", max: 1.3 }, restoreMs);
     const startedAt = performance.now();
     // Fails unless etcd and d-engine hold the same data.
