@@ -4,6 +4,5 @@ export async function dispatch(args: readonly string[]): Promise<void> {
   const [first = ""] = args;
   if (first === "serve" || (first.startsWith("-") && (await import("../options/server-settings.ts")).isEtcdCommandLine(args)))
     return await (await import("./serve-main.ts")).serveMain(args);
-  const [{ runInProcess }, { runProgram }] = await Promise.all([import("./process-io.ts"), import("./program.ts")]);
-  await runInProcess((io) => runProgram(args, io));
+  await (await import("./client-main.ts")).clientMain(args);
 }

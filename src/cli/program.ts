@@ -6,8 +6,7 @@ import { promptCommands } from "./commands/index.ts";
 import { CliCommand, type ProcessIo } from "./command.ts";
 import { isEtcdCommandLine } from "../options/server-settings.ts";
 import type { ExitCode } from "./exit.ts";
-import { withPassword, DATA_DIR_OPTION, REQUEST_OPTIONS, dataDirOf } from "./connection.ts";
-import { runCommand } from "./run-command.ts";
+import { createRoot, runWithRoot } from "./program-runner.ts";
 import { serve } from "./commands/serve.ts";
 import { createDevCommand } from "./commands/dev.ts";
 import { configPrint, configCheck } from "./commands/config.ts";
@@ -15,11 +14,8 @@ import { createCompletionCommand } from "./commands/completion.ts";
 
 const commands: readonly CliCommand[] = [serve, ...promptCommands, createDevCommand(runProgram), configPrint, configCheck];
 
-/** The root of all commands. As in etcdctl, the client options may precede the command. */
-export const program: CliCommand = new CliCommand("")
-  .description("Exit status: 0 success, 1 negative result, 2 usage error, 3 unavailable, 4 rejected, 5 may have been applied.")
-  .addOptions(REQUEST_OPTIONS)
-  .enablePositionalOptions();
+/** The root of all commands. */
+export const program: CliCommand = createRoot();
 
 for (const command of [...commands, createCompletionCommand(program)]) {
   const [noun = "", verb] = command.path.split(" ");
@@ -33,14 +29,7 @@ for (const command of [...commands, createCompletionCommand(program)]) {
 
 /** Runs one command line. Never rejects: errors are reported on stderr and through the exit status. */
 export function runProgram(args: readonly string[], io: ProcessIo): Promise<ExitCode> {
-  return runCommand(program, withImpliedCommand(args), io, async (command, parsed) => {
-    if (!command.options.includes(DATA_DIR_OPTION)) return await command.run(parsed, io);
-    const line = await withPassword(parsed, io);
-    const dataDir = dataDirOf(line, io.environment);
-    if (dataDir === undefined) return await command.run(line, io);
-    const { withDataDirectoryEndpoint } = await import("./data-directory-endpoint.ts");
-    return await withDataDirectoryEndpoint(line, dataDir, (local) => command.run(local, io));
-  });
+  return runWithRoot(program, withImpliedCommand(args), io);
 }
 
 function withImpliedCommand(args: readonly string[]): readonly string[] {

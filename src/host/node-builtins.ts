@@ -49,6 +49,8 @@ export const isIPv6: typeof net.isIPv6 = lazy(() => loadNet().isIPv6);
 export const checkServerIdentity: typeof tls.checkServerIdentity = lazy(() => loadTls().checkServerIdentity);
 export const connectTls: typeof tls.connect = lazy(() => loadTls().connect);
 export const createSecureContext: typeof tls.createSecureContext = lazy(() => loadTls().createSecureContext);
+export const getCiphers: typeof tls.getCiphers = lazy(() => loadTls().getCiphers);
+export const isTlsSocket = (socket: unknown): socket is tls.TLSSocket => socket instanceof loadTls().TLSSocket;
 export const createTlsServer: typeof tls.createServer = lazy(() => loadTls().createServer);
 
 export const createHttpAgent = (options: http.AgentOptions): http.Agent =>
@@ -58,5 +60,6 @@ export const createHttpsAgent = (options: https.AgentOptions): https.Agent =>
 
 const loadZlib = (): typeof zlib => process.getBuiltinModule("node:zlib");
 export const deflateRawSync: typeof zlib.deflateRawSync = lazy(() => loadZlib().deflateRawSync);
+export const gunzipSync: typeof zlib.gunzipSync = lazy(() => loadZlib().gunzipSync);
 export const inflateRawSync: typeof zlib.inflateRawSync = lazy(() => loadZlib().inflateRawSync);
 export const zlibCrc32: (bytes: Uint8Array, crc?: number) => number = lazy(() => loadZlib().crc32);

@@ -9,7 +9,7 @@ import { MEMBER_SETTINGS } from "../../options/member-settings.ts";
 import type { SettingsReader } from "../../options/settings-reader.ts";
 import type { PeerOptions } from "../../options/engine-options.ts";
 import { parseAddress } from "../../host/network/address.ts";
-import { getCiphers } from "node:tls";
+import { getCiphers } from "../../host/node-builtins.ts";
 import { DAY_MS } from "../../host/time/time-units.ts";
 
 /** Largest accepted value of self-signed-cert-validity, which keeps the expiry date in a sensible range. */

@@ -3,7 +3,8 @@
  * never reconnects, because the next server at that address may have different data. Only watches beyond the
  * server's limit on streams get further connections.
  */
-import { createSecureContext, type ConnectionOptions } from "node:tls";
+import type { ConnectionOptions } from "node:tls";
+import { createSecureContext } from "../../host/node-builtins.ts";
 import { clientMethod } from "../../wire/codec/client-methods.ts";
 import { isAuthDisabledError, isAuthFailedError, isInvalidTokenError } from "../../wire/auth-errors.ts";
 import { readPem } from "../../host/tls/node-pem.ts";

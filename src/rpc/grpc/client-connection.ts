@@ -1,6 +1,7 @@
 /** One gRPC client connection: its setup, its cached request headers and the memory budget of its calls. */
 import { connect as connectTcp, isIP, type Socket } from "node:net";
-import { connect as connectTls, type ConnectionOptions, type TLSSocket } from "node:tls";
+import type { ConnectionOptions, TLSSocket } from "node:tls";
+import { connectTls } from "../../host/node-builtins.ts";
 import { createHeaderTemplate, type HeaderTemplate } from "../hpack/encoder.ts";
 import { Http2Connection } from "../http2/connection.ts";
 import { ConnectionTimeouts } from "../http2/connection-timeouts.ts";

@@ -2,7 +2,7 @@
  * A plain HTTP/2 request that arrives on a gRPC port, for example from a browser or curl. The
  * request body is buffered up to a limit, and the response may be streamed.
  */
-import { TLSSocket } from "node:tls";
+import { isTlsSocket } from "../../host/node-builtins.ts";
 import { assert } from "../../core/assert.ts";
 import { STREAM_SEND_BYTES_HIGH } from "../limits.ts";
 import {
@@ -84,7 +84,7 @@ export class HttpExchange implements StreamListener {
     this.method = head.method ?? "";
     this.path = head.path ?? "";
     this.authority = head.authority ?? block.get("host") ?? "";
-    this.isSecure = stream.connection.socket instanceof TLSSocket;
+    this.isSecure = isTlsSocket(stream.connection.socket);
     this.peer = getCallPeer(stream.connection.socket);
     this.#stream = stream;
     this.#block = block;

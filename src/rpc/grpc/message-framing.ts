@@ -6,7 +6,7 @@
  * buffer that grows with the bytes actually received, not with the declared length, and is charged
  * to a memory budget.
  */
-import { gunzipSync } from "node:zlib";
+import { gunzipSync } from "../../host/node-builtins.ts";
 import type { Stream } from "../http2/stream.ts";
 import { HTTP2_COPIED_PAYLOAD_BYTES_MAX } from "../limits.ts";
 import { FRAME_BYTES_DEFAULT } from "../http2/protocol.ts";

@@ -1,7 +1,7 @@
 /** Identifies the client of a connection by its address and the names in its certificate. */
 import type { X509Certificate } from "node:crypto";
 import type { Socket } from "node:net";
-import { TLSSocket } from "node:tls";
+import { isTlsSocket } from "../../host/node-builtins.ts";
 import { altNamesOf, commonNameOf } from "../../host/tls/certificate-rules.ts";
 
 /** The names in a certificate signed by a trusted CA. */
@@ -38,7 +38,7 @@ class SocketPeer implements CallPeer {
 
   constructor(socket: Socket) {
     this.address = socket.remoteAddress?.replace(/^::ffff:(?=\d+\.)/, "") ?? "local";
-    if (socket instanceof TLSSocket && socket.authorized) this.#unparsed = socket.getPeerX509Certificate();
+    if (isTlsSocket(socket) && socket.authorized) this.#unparsed = socket.getPeerX509Certificate();
   }
 
   get certificate(): PeerCertificate | undefined {

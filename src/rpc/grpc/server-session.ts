@@ -1,5 +1,5 @@
 /** Per-connection state of the gRPC server: what its calls share, and how many handlers are running. */
-import { TLSSocket } from "node:tls";
+import { isTlsSocket } from "../../host/node-builtins.ts";
 import { assert } from "../../core/assert.ts";
 import { createHeaderTemplate, type HeaderTemplate } from "../hpack/encoder.ts";
 import type { HeaderBlock } from "../hpack/header-field.ts";
@@ -116,7 +116,7 @@ export class ServerSession implements CallSession {
     const { peer } = this;
     if (isGrpc && method === "POST") return { isGrpc, path, host: "", isSecure: false, peer, header: (name) => block.get(name) };
     const host = parseMessageHead(block).authority ?? block.get("host") ?? "";
-    const isSecure = this.connection.socket instanceof TLSSocket;
+    const isSecure = isTlsSocket(this.connection.socket);
     return { isGrpc: false, path, host, isSecure, peer, header: (name) => getHttpHeader(block, name) };
   }
 

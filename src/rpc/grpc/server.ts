@@ -6,7 +6,7 @@
 import { TIMER_MS_MAX } from "../../host/time/clock.ts";
 import type { Server as HttpServer } from "node:http";
 import type { Socket } from "node:net";
-import { TLSSocket } from "node:tls";
+import { isTlsSocket } from "../../host/node-builtins.ts";
 import { Http2Connection } from "../http2/connection.ts";
 import {
   HTTP2_LINGER_MS,
@@ -129,7 +129,7 @@ export class RpcServer {
       () => this.#checkTimeouts(),
       sweepIntervalMs(this.#limits, this.context.requestTimeoutMs),
     ).unref();
-    if (socket instanceof TLSSocket && socket.alpnProtocol === "http/1.1") return this.#serveHttp1(socket, undefined);
+    if (isTlsSocket(socket) && socket.alpnProtocol === "http/1.1") return this.#serveHttp1(socket, undefined);
     this.#sniffingSockets.set(socket, performance.now());
     const forget = (): void => void this.#sniffingSockets.delete(socket);
     socket.once("close", forget);
