@@ -86,6 +86,7 @@ const DEPENDENCIES: Readonly<Record<string, readonly string[]>> = {
   bullmq: ["queues"],
   outbox: ["locks", "queues"],
   channels: ["collections"],
+  machines: ["locks", "queues", "channels"],
 };
 /** The package's entry points, which alone may import a feature directly. */
 const ENTRY_POINTS = new Set(Object.values(BUNDLES.library).map((source) => source.slice("src/".length)));

@@ -41,6 +41,8 @@ export interface ErrorDetails {
    * - `notLeft`: From `close({ leave: true })`: the engine has closed, but its member may still belong to the cluster. Keep its
    *   data directory, and either start it again or remove it (docs/cluster.md#remove-a-member). `mayHaveApplied` is set if
    *   the removal may still commit.
+   * - `noProcess`: A caller without a state machine's code (docs/state-machines.md#call-a-machine-without-its-state) has found
+   *   no process that has the machine open.
    *
    * A state machine (docs/state-machines.md#when-copies-diverge) that has diverged in this process
    * rejects its calls with the reason `corrupt`, until it has reloaded.
@@ -50,6 +52,7 @@ export interface ErrorDetails {
    * What to do:
    *
    * - For `noLeader` and `starting`, wait a moment, and retry if `isRetryable` is set.
+   * - For `noProcess`, start the application, and retry.
    * - For `noEndpoint`, check the addresses in the message, and that the servers are running.
    * - For `noQuorum`, make a majority of the members reachable, and retry. Meanwhile, reads with `consistency:
    *   "eventual"` still work. On a member that has restarted during the outage, they also need `maxStalenessMs:
@@ -70,7 +73,8 @@ export interface ErrorDetails {
       | "removed"
       | "corrupt"
       | "unsealed"
-      | "notLeft";
+      | "notLeft"
+      | "noProcess";
     readonly leader?: string;
   };
   /**
@@ -81,6 +85,7 @@ export interface ErrorDetails {
    *   (docs/discovery.md#a-replica-that-is-alone). The message says which are unreachable, and why.
    * - `queue`: Its turn behind other calls. This has nothing to do with job queues.
    * - `connection`: A server.
+   * - `process`: A process that has a state machine open.
    * - `lock`: A lock or an election that another client held. `holder` is that client's `owner`.
    * - `function`: One of your functions, which was still running after the grace period of `close()`.
    * - `job`: A job, or one attempt at it.
@@ -99,7 +104,7 @@ export interface ErrorDetails {
    */
   TIMEOUT: {
     readonly timeoutMs: number;
-    readonly waitedFor: "leader" | "quorum" | "queue" | "lock" | "job" | "rateLimit" | "function" | "connection";
+    readonly waitedFor: "leader" | "quorum" | "queue" | "lock" | "job" | "rateLimit" | "function" | "connection" | "process";
     readonly holder?: string;
   };
   /**

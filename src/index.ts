@@ -222,6 +222,9 @@ export type {
 export type {
   AnyDefinedMachine,
   DefinedMachine,
+  EffectContext,
+  EffectHandler,
+  EffectWorkOptions,
   ExecuteOptions,
   Machine,
   MachineCodec,
@@ -231,7 +234,10 @@ export type {
   MachineInfo,
   MachineOptions,
   MachineQueryOptions,
+  QueryUpdate,
   ReadonlyState,
+  RemoteMachine,
+  TimerTime,
 } from "./features/machines/api.ts";
 export type {
   AddOptions,

@@ -109,6 +109,7 @@ const FLAG_NAMES: ReadonlyMap<string, string> = new Map([
   ["bumpRevision", "--bump-revision"],
   ["toRevision", "--to-revision"],
   ["to", "--to"],
+  ["ifMachine", "--if-machine"],
   ["lines", "input"],
 ]);
 

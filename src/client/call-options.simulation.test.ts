@@ -32,6 +32,7 @@ function listCalls(client: Client): readonly Call[] {
     ...callsOf("client", client, { txn: [{ success: [{ delete: "k" }] }], update: ["k", one], getRevisionTime: [1] }),
     ...callsOf("client", client, { lock: ["a"], tryLock: ["b"], register: ["p", "1"], import: [['{"key":"k","value":"1"}\n']] }),
     ...callsOf("admin", client.admin, { forceRelease: ["a"], runSchedule: ["s"], pauseSchedule: ["s"], resumeSchedule: ["s"] }),
+    ...callsOf("admin", client.admin, { upgradeMachine: ["m"] }),
     ...callsOf("auth", client.auth, { enable: [], disable: [], status: [], listUsers: [], listRoles: [], listLimits: [] }),
     ...callsOf("auth", client.auth, { addUser: [{ name: "u" }], deleteUser: ["u"], addRole: [{ name: "r" }], deleteRole: ["r"] }),
     ...callsOf("auth", client.auth, { grantRole: ["u", "r"], revokeRole: ["u", "r"], setLimits: [{ user: "u" }, {}] }),

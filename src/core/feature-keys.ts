@@ -30,6 +30,9 @@ export const MACHINE_HEAD_NAME = "head";
 /** Follows the name of a state machine in the key of its manifest. */
 export const MACHINE_MANIFEST_SUFFIX = "/control/machine-manifest";
 
+/** Ends the channel on which a machine's process receives requests to read its state. */
+export const MACHINE_READ_CHANNEL_SUFFIX = "machine-read";
+
 /** Longer keys with one of these suffixes are not indexed (suffix-index.ts), so that each index stays below 32 MiB. */
 export const INDEXED_KEY_BYTES_MAX = 512;
 
@@ -49,6 +52,11 @@ export function isFeatureKey(key: string): boolean {
 
 export function isMachinePrefix(prefix: Uint8Array): boolean {
   return mapKey(prefix).includes(RESERVED_SEGMENT + MACHINES_DIRECTORY);
+}
+
+/** Returns whether a message on this channel only asks for a part of a machine's state, which its readers may do. */
+export function isMachineReadChannel(key: Uint8Array): boolean {
+  return mapKey(key).endsWith(MACHINE_READ_CHANNEL_SUFFIX) && isMachinePrefix(key);
 }
 
 /** Returns whether this is a schedule's record of 1.0.0-rc.4. That key is not reserved, so it may be the application's own. */

@@ -27,7 +27,7 @@ import type {
   LockInfo,
   ForceReleaseOptions,
 } from "./locks/api.ts";
-import type { AnyDefinedMachine, Machine, MachineInfo, MachineOptions } from "./machines/api.ts";
+import type { AnyDefinedMachine, Machine, MachineInfo, MachineOptions, RemoteMachine } from "./machines/api.ts";
 import type { QueueOptions, Queue, QueueInfo } from "./queues/api.ts";
 import type {
   TokenBucketOptions,
@@ -64,7 +64,7 @@ export interface Features {
    */
   readonly inspect: Inspection;
   /**
-   * Lets an operator take a lock from its holder, run, pause or resume a schedule, and delete a state machine.
+   * Lets an operator take a lock from its holder, run, pause or resume a schedule, and upgrade or delete a state machine.
    *
    * @experimental
    */
@@ -103,12 +103,20 @@ export interface Features {
    * Rejects with INCOMPATIBLE if the definition lacks a version that the machine needs, and with UNAVAILABLE if its
    * commands do not reproduce the recorded state.
    *
-   * @experimental
    * @example
    * const machine = await client.machine(counter);
    * await machine.execute("add", 5);
    */
   machine<D extends AnyDefinedMachine>(definition: D, options?: MachineOptions): Promise<Machine<D>>;
+  /**
+   * Returns a handle that calls a state machine through the processes that have it open. This process needs only its types,
+   * holds no state, and delays no upgrade. Sends no request.
+   *
+   * @example
+   * const remote = await client.remoteMachine<typeof counter>("counter");
+   * await remote.close();
+   */
+  remoteMachine<D extends AnyDefinedMachine = AnyDefinedMachine>(name: string): Promise<RemoteMachine<D>>;
   /**
    * Returns a client that prepends `prefix` to all keys and names and strips it from all results. Its `cluster`,
    * `maintenance` and `auth` calls reject with PERMISSION_DENIED. Closing it closes only what it created. In-flight
@@ -315,10 +323,12 @@ export interface Admin {
    */
   forceRelease(name: string, options?: ForceReleaseOptions): Promise<boolean>;
   /**
-   * Deletes a state machine with its state. Wherever it is open, its calls reject with NOT_FOUND from then on, and opening
+   * Deletes a state machine with its state, timers and effects. Wherever it is open, its calls reject with NOT_FOUND from then on, and opening
    * it again starts from the initial state. Rejects with NOT_FOUND if there is no such machine.
    */
   deleteMachine(name: string, options?: CallOptions): Promise<void>;
+  /** Like Machine.upgrade(), for a process that does not have the machine open. */
+  upgradeMachine(name: string, options?: CallOptions): Promise<number>;
   /**
    * Asks the replica that owns a schedule to run it once now, even if it is paused. Resolves once the request is
    * stored. Rejects with NOT_FOUND if there is no such schedule, and with REJECTED if no replica runs it.

@@ -104,6 +104,7 @@ function createFeatures(scope: Scope): Features {
     channel: (name, ...rest) => new NamedChannel(scope, name, optionsOrCallback(...rest)),
     machine: async (definition, ...rest) =>
       scope.awaitStart((await loadMachines()).openMachine(scope, definition as never, optionsOrCallback(...rest))) as never,
+    remoteMachine: async (name) => new (await loadMachines()).RemoteMachineHandle(scope, name) as never,
     register: (key, value, ...rest) => scope.awaitStart(registerKey(scope, key, value, optionsOrCallback(...rest))),
   };
 }
@@ -124,6 +125,7 @@ function createLazyInspection(scope: Scope): { readonly inspect: Inspection; rea
   const admin: Admin = {
     forceRelease: async (...args) => (await load()).forceRelease(...args),
     deleteMachine: async (...args) => (await load()).deleteMachine(...args),
+    upgradeMachine: async (...args) => (await load()).upgradeMachine(...args),
     runSchedule: async (...args) => (await load()).runSchedule(...args),
     pauseSchedule: async (...args) => (await load()).pauseSchedule(...args),
     resumeSchedule: async (...args) => (await load()).resumeSchedule(...args),

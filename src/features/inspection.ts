@@ -5,7 +5,7 @@ import { forceRelease, readLocks } from "./locks/client/lock-inspection.ts";
 import { readSchedules, runSchedule, setPaused, readTaskSummaries } from "./tasks/client/schedule-inspection.ts";
 import { parseListOptions, Lister } from "../client/listings/lister.ts";
 import type { Admin, Inspection } from "./api.ts";
-import { deleteMachine, readMachines } from "./machines/client/machine-inspection.ts";
+import { deleteMachine, readMachines, upgradeMachine } from "./machines/client/machine-inspection.ts";
 import { readQueues } from "./queues/client/queue-pages.ts";
 import { readRateLimiters } from "./rate-limits/client/limiter-inspection.ts";
 
@@ -25,6 +25,7 @@ export function createInspector(scope: Scope): Inspection & Admin {
     listRateLimiters: (options) => readRateLimiters(lister, parseListOptions("limiters", options)),
     forceRelease: (name, options) => forceRelease(lister, name, options),
     deleteMachine: (name, options) => deleteMachine(lister, name, options),
+    upgradeMachine: (name, options) => upgradeMachine(lister, name, options),
     runSchedule: (name, options) => runSchedule(lister, name, options),
     pauseSchedule: (name, options) => setPaused(lister, name, true, options),
     resumeSchedule: (name, options) => setPaused(lister, name, false, options),

@@ -3,6 +3,7 @@
  * node. A new call does not compile without a line here. It also needs one handler: in node/call-router.ts if the node
  * serves it, or in node/data/kv-state.ts if the key-value state does.
  */
+import { isMachineReadChannel } from "../core/feature-keys.ts";
 import type { CallId, FromNode, ToNode } from "./messages.ts";
 import type { KeyInterval } from "../core/bytes.ts";
 import { REQUIRES_USER, REQUIRES_ADMIN, type RequiredPermission } from "../core/kv/auth/authorizer.ts";
@@ -58,7 +59,10 @@ const CALLS: { readonly [K in CallKind]: CallRule<Call<K>> } = {
   watchProgress: ONE_WAY,
   publish: {
     expectsResponse: true,
-    requires: ({ batch }) => [{ kind: "write", where: new Uint8Array(channelKeyOf(batch)) }],
+    requires: ({ batch }) => {
+      const where = new Uint8Array(channelKeyOf(batch));
+      return [{ kind: isMachineReadChannel(where) ? "read" : "write", where }];
+    },
     bytes: ({ batch }) => batch,
   },
   subscribe: { expectsResponse: true, requires: ({ interval }) => toRead(interval), isLongLived: () => true },

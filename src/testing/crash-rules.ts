@@ -53,7 +53,7 @@ type ResultOf<M, Name> = M extends [Name, infer Result] ? Result : never;
 type Rules<T> = { readonly [Name in NameOf<NeedingRule<Methods<T>>>]: RuleFor<ResultOf<Methods<T>, Name>> };
 
 type ResolvedHandle = AsyncDisposable | { readonly toRevision: unknown };
-type AnyView = { stalenessMs(): number };
+type AnyView = { waitForRevision: unknown };
 
 /** The methods that a stream must have after a crash. */
 export type StreamMethod = NameOf<Methods<Extract<AnyHandle, Stream>>>;
@@ -105,6 +105,7 @@ const RULES: Rules<Exclude<AnyHandle, AnyView>> = {
   watchJob: "stream",
   watchLeader: "stream",
   watchMembers: "stream",
+  watchQuery: "stream",
   [Symbol.asyncIterator]: "stream",
   abandon: "local",
   addOp: "local",
@@ -114,6 +115,7 @@ const RULES: Rules<Exclude<AnyHandle, AnyView>> = {
   key: "local",
   remainingMs: "local",
   setConcurrency: "local",
+  stalenessMs: "local",
   throwIfLost: "local",
 };
 
@@ -128,7 +130,7 @@ const SERVICES: Readonly<Record<NameOf<Services<AnyHandle>>, true>> = {
 
 /** `isRoot` is true for the engine or remote client itself. */
 export function findCrashRule(handle: object, isRoot: boolean, name: string | symbol): CrashRule | undefined {
-  const tables = [isRoot ? ROOT_RULES : {}, "stalenessMs" in handle ? VIEW_RULES : RULES];
+  const tables = [isRoot ? ROOT_RULES : {}, "waitForRevision" in handle ? VIEW_RULES : RULES];
   return (tables.find((rules) => Object.hasOwn(rules, name)) as Record<typeof name, CrashRule> | undefined)?.[name];
 }
 

@@ -87,6 +87,7 @@ const READS: ParamsOf<DashboardReads> = {
   heaviestKeys: QUEUE,
   sessionStores: {},
   machines: {},
+  machineState: { ...QUEUE, path: "" },
   caches: {},
   cacheEntries: { ...QUEUE, prefix: "" },
 };
@@ -102,6 +103,8 @@ const WRITES: ParamsOf<DashboardWrites> = {
   pauseSchedule: { name: "z/job", isPaused: true },
   pauseQueue: { ...QUEUE, isPaused: true },
   deleteMachine: QUEUE,
+  upgradeMachine: QUEUE,
+  executeCommand: { ...QUEUE, command: "c", input: "", idempotencyKey: "k" },
   clearCache: QUEUE,
   deleteCacheEntry: { ...QUEUE, key: "a" },
   pauseGroup: { ...QUEUE, group: "a", forMs: 1 },

@@ -335,8 +335,8 @@ test("an engine and its calls ignore undefined options", async () => {
   await assert.rejects(openOutbox(engine, { ...outbox, database: "postgres://127.0.0.1:1/none" }), { code: "UNAVAILABLE" });
   const store: Undefined<PostgresStoreOptions> = { prefix: undefined, tableSchema: undefined };
   createPostgresStore("postgres://127.0.0.1:1/none", store).close();
-  const exportOptions: Undefined<ExportOptions> = { ...call, revision: undefined };
-  const importOptions: Undefined<ImportOptions> = { ...call, ifExists: undefined, dryRun: undefined };
+  const exportOptions: Undefined<ExportOptions> = { ...call, ifMachine: undefined, revision: undefined };
+  const importOptions: Undefined<ImportOptions> = { ...call, ifMachine: undefined, ifExists: undefined, dryRun: undefined };
   assert.equal((await engine.import(engine.export({ all: true }, exportOptions), importOptions)).created, 0);
   const diagnostics: Undefined<DiagnosticsOptions> = { ...call, startAt: undefined };
   assert.equal((await engine.maintenance.getDiagnostics(diagnostics)).members.length, 1);
@@ -351,7 +351,7 @@ test("an engine and its calls ignore undefined options", async () => {
   for await (const { key } of engine.scanHistory("b", keyHistory)) assert.equal(key, "b");
   const mounted: Undefined<DashboardOptions> = { allowedHosts: undefined };
   createDashboardHandler(engine, { ...mounted, authorize: () => false });
-  const revert: Undefined<RevertOptions> = { ...call, from: undefined, timeline: undefined };
+  const revert: Undefined<RevertOptions> = { ...call, ifMachine: undefined, from: undefined, timeline: undefined };
   await engine.planRevert({ all: true }, { ...revert, to: "now" });
   const stream = engine.watch("b", watch);
   await stream.ready();
@@ -503,8 +503,14 @@ test("certificates ignore undefined options", async () => {
 
 test("state machines ignore undefined options", async () => {
   await using engine = await Engine.open({ dataDir: "memory:", thread: "inline" });
-  const open: Undefined<MachineOptions> = { ...call, onError: undefined, ifDiverged: undefined };
-  const execute: Undefined<ExecuteOptions> = { ...call, idempotencyKey: undefined };
+  const open: Undefined<MachineOptions> = {
+    ...call,
+    onError: undefined,
+    ifDiverged: undefined,
+    upgrade: undefined,
+    effectPolicy: undefined,
+  };
+  const execute: Undefined<ExecuteOptions> = { ...call, idempotencyKey: undefined, fence: undefined };
   const query: Undefined<MachineQueryOptions> = {
     ...call,
     consistency: undefined,

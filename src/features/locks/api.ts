@@ -51,7 +51,18 @@ export interface LockContext extends Pick<HeldResource, "signal" | "remainingMs"
     txn: Txn<S, F>,
     options?: CallOptions,
   ): Promise<TxnResult<S, F>>;
+  /**
+   * Runs a command of a state machine only if the lock is still held when the command enters the machine's log. Otherwise
+   * rejects with LOST. It is the machine's own execute(), with this context as the `fence`.
+   */
+  execute<Calls extends FencedCalls, Name extends keyof Calls>(
+    machine: { readonly "~calls": Calls },
+    name: Name,
+    ...rest: Calls[Name]["parameters"]
+  ): Promise<Calls[Name]["result"]>;
 }
+
+type FencedCalls = { readonly [name: string]: { readonly parameters: readonly unknown[]; readonly result: unknown } };
 
 /** A held lock. Its signal also aborts if its key is deleted or its lease is revoked. */
 export interface Lock extends HeldResource, LockContext {

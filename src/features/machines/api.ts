@@ -2,9 +2,21 @@
 import type { ErrorContext } from "../../client/background-work.ts";
 import type { Bytes, CallOptions, ReadOptions, Revision } from "../../client/kv.ts";
 import type { DocumentSchema } from "../../client/schema.ts";
+import type { LockContext } from "../locks/api.ts";
+import type { JobPolicy, QueueJobContext, QueueWorker, WorkOptions } from "../queues/api.ts";
 
-/** What a command may use in place of the clock and `Math.random()`. Every process sees the same values. */
-export interface MachineContext {
+/** `delayMs` counts from the command's `sentAt`. */
+export type TimerTime =
+  | { readonly delayMs: number; readonly at?: undefined }
+  | { readonly at: Date; readonly delayMs?: undefined };
+
+type ArgumentOf<Value> = undefined extends Value ? [value?: Value] : [value: Value];
+
+/**
+ * What a command may use in place of the clock, `Math.random()` and I/O. Every process sees the same values. If the command
+ * throws, its timers and effects are discarded. Safe to destructure.
+ */
+export interface MachineContext<Inputs = any, Effects = any> {
   /** The cluster's time when the command was sent. It goes backwards only to correct a clock that was over ten seconds ahead. */
   readonly sentAt: Date;
   /** The command's position in the machine's log. Commands that were sent together share it. */
@@ -13,10 +25,43 @@ export interface MachineContext {
   readonly random: () => number;
   /** Returns a version 4 UUID, from the same source as random(). */
   readonly randomUUID: () => string;
+  /** Returns a fencing token, which is higher than all that this machine has issued before, also after a restore. */
+  readonly nextToken: () => number;
+  /**
+   * Runs `command` once, no earlier than `time`, and replaces the timer with this `name`. The name has up to 256 characters.
+   * The input is copied at once, may take 64 KiB, and does not pass through the command's schema.
+   *
+   * @example
+   * const holds = defineMachine({
+   *   name: "holds",
+   *   initial: { ids: new Set<string>() },
+   *   commands: {
+   *     hold({ ids }, id: string, { setTimer }) {
+   *       ids.add(id);
+   *       setTimer(`hold/${id}`, { delayMs: 60_000 }, "release", id);
+   *     },
+   *     release: ({ ids }, id: string) => ids.delete(id),
+   *   },
+   * });
+   */
+  setTimer<Name extends keyof Inputs & string>(
+    this: void,
+    name: string,
+    time: TimerTime,
+    command: Name,
+    ...input: ArgumentOf<Inputs[Name]>
+  ): void;
+  /** Does nothing if there is no such timer. */
+  readonly cancelTimer: (name: string) => void;
+  /**
+   * Has the handler of `effect` run at least once, in one of the processes that call work(). The payload is copied at once, and
+   * may take 64 KiB. Throws OVERLOADED while the effect's backlog is full.
+   */
+  emit<Name extends keyof Effects & string>(this: void, effect: Name, ...payload: ArgumentOf<Effects[Name]>): void;
 }
 
 /** Changes `state` in place, and returns the caller's result. It must be synchronous and deterministic. */
-export type MachineCommand<State, Input> = (state: State, input: Input, context: MachineContext) => unknown;
+export type MachineCommand<State, Input, Context = MachineContext> = (state: State, input: Input, context: Context) => unknown;
 
 /** What the compiler asks for in place of a command that returns a promise. */
 export type SynchronousCommands<Commands> = {
@@ -29,10 +74,17 @@ export type SynchronousCommands<Commands> = {
 
 export type MachineSchemas = { readonly [name: string]: DocumentSchema };
 
-/** A command without a schema declares the type of its input. */
-export type MachineCommands<State, Schemas> = { readonly [name: string]: MachineCommand<State, never> } & {
-  readonly [Name in keyof Schemas]: MachineCommand<State, Schemas[Name] extends DocumentSchema<unknown, infer Out> ? Out : never>;
+type OutputOf<Schema> = Schema extends DocumentSchema<unknown, infer Out> ? Out : never;
+
+/** The inputs that a timer can pass. A command's own types cannot be inferred before those of its context. */
+export type TimerInputs<Names extends PropertyKey, Schemas> = {
+  readonly [Name in Names]: Name extends keyof Schemas ? OutputOf<Schemas[Name]> : unknown;
 };
+
+/** A command without a schema declares the type of its input. */
+export type MachineCommands<State, Schemas, Context = MachineContext> = {
+  readonly [name: string]: MachineCommand<State, never, Context>;
+} & { readonly [Name in keyof Schemas]: MachineCommand<State, OutputOf<Schemas[Name]>, Context> };
 
 /** Encodes snapshots. Equal states must have equal bytes, because processes compare hashes of them. */
 export interface MachineCodec<State> {
@@ -42,7 +94,13 @@ export interface MachineCodec<State> {
 }
 
 /** One version of a machine's code. Pass it to defineMachine(). */
-export interface MachineDefinition<State extends object = object, Commands = object, Schemas = object, Previous = never> {
+export interface MachineDefinition<
+  State extends object = object,
+  Commands = object,
+  Schemas = object,
+  Previous = never,
+  Effects = object,
+> {
   /** Up to 256 characters, without a slash. The machine's keys, and so its permissions, are `__d-engine/machines/NAME/`. */
   readonly name: string;
   /** A positive integer, 1 by default. Raise it by one with every change to what the commands do, and when you add a command. */
@@ -53,9 +111,11 @@ export interface MachineDefinition<State extends object = object, Commands = obj
   readonly commands: Commands;
   /** Standard Schemas for the inputs of commands, by name. The caller validates the input, and the command gets the output. */
   readonly schemas?: Schemas | undefined;
+  /** The names of the effects that commands emit. Each value is an example of the payload, which only gives it its type. */
+  readonly effects?: Effects | undefined;
   /**
    * The version before this one. With it, a process can replay that version's commands, and serve beside processes that
-   * have no other. Remove it once this version has taken effect.
+   * have no other. Keep it until this version has taken effect, and for as long as you may restore an earlier backup.
    */
   readonly previous?: (MachineDefinition & { readonly initial: Previous }) | undefined;
   /** Converts the state of the version before. It must be deterministic, and may change and return its argument. */
@@ -73,10 +133,16 @@ export interface MachineDefinition<State extends object = object, Commands = obj
 }
 
 /** What defineMachine() returns. */
-export interface DefinedMachine<State extends object, Commands, Schemas> extends MachineDefinition<State, Commands, Schemas> {
+export interface DefinedMachine<
+  State extends object,
+  Commands,
+  Schemas,
+  Effects = Record<never, never>,
+> extends MachineDefinition<State, Commands, Schemas, never, Effects> {
   /** Exists only for the compiler. */
   readonly "~types": {
     readonly state: ReadonlyState<State>;
+    readonly effects: Effects;
     readonly calls: {
       readonly [Name in keyof Commands]: {
         readonly parameters: ExecuteParameters<
@@ -100,6 +166,7 @@ export interface AnyDefinedMachine {
   readonly name: string;
   readonly "~types": {
     readonly state: unknown;
+    readonly effects: unknown;
     readonly calls: { readonly [name: string]: { readonly parameters: readonly unknown[]; readonly result: unknown } };
     readonly applied: { readonly name: PropertyKey; readonly input: unknown; readonly result: unknown };
   };
@@ -142,6 +209,16 @@ export interface MachineOptions extends CallOptions {
    * "reject" is the default. "accept" keeps the state that this code computes, which can change acknowledged results.
    */
   readonly ifDiverged?: "reject" | "accept" | undefined;
+  /**
+   * When a new version takes effect, which cannot be undone. With "automatic", the default, it does once every process that has
+   * the machine open supports it. While any of them has "manual", it also waits for upgrade().
+   */
+  readonly upgrade?: "automatic" | "manual" | undefined;
+  /**
+   * How effects are retried. Pass the same in every process. By default, an effect has 20 attempts of up to five minutes each,
+   * with a backoff that doubles from a second to an hour.
+   */
+  readonly effectPolicy?: Omit<JobPolicy, "priority"> | undefined;
 }
 
 export interface ExecuteOptions extends CallOptions {
@@ -154,6 +231,29 @@ export interface ExecuteOptions extends CallOptions {
    * it was, if it is plain data of up to 4 KiB.
    */
   readonly idempotencyKey?: string | undefined;
+  /**
+   * A lock, a leadership, or the context of a singleton, a schedule, a distributed item or `whileLeader`. The command applies only
+   * if that is still held when the command enters the log, and otherwise rejects with LOST. Its own execute() sets this option.
+   */
+  readonly fence?: LockContext | undefined;
+}
+
+/** Safe to destructure. */
+export interface EffectContext extends Pick<QueueJobContext, "signal" | "disableRetries"> {
+  /** The same in every attempt, and never that of another effect of this machine. Pass it on as an idempotency key. */
+  readonly effectId: string;
+  /** Starts at 1. */
+  readonly attempt: number;
+}
+
+export type EffectHandler<Payload = unknown> = (payload: Payload, context: EffectContext) => unknown;
+
+export type EffectWorkOptions = Omit<WorkOptions, "onFailed">;
+
+export interface QueryUpdate<T> {
+  readonly value: T;
+  /** The position of the state that the query saw. */
+  readonly revision: Revision;
 }
 
 /** `minRevision` waits for a command of another process, which passes on its `machine.revision`. */
@@ -165,14 +265,12 @@ export type MachineEvent<D extends AnyDefinedMachine = AnyDefinedMachine> =
   /** The state has changed in a way that no event describes. Query what you need again. */
   | { readonly kind: "reset"; readonly revision: Revision; readonly reason: "reloaded" | "migrated" | "overflow" | "uncopyable" };
 
-/**
- * This process's copy of a replicated state machine. It keeps the process alive until it is closed.
- *
- * @experimental
- */
+/** This process's copy of a replicated state machine. It keeps the process alive until it is closed. */
 export interface Machine<D extends AnyDefinedMachine = AnyDefinedMachine> extends AsyncDisposable {
+  /** Exists only for the compiler. */
+  readonly "~calls": D["~types"]["calls"];
   readonly name: string;
-  /** The version in effect. It is below the definition's while processes with older code have the machine open. */
+  /** The version in effect. It is below the definition's while older processes have the machine open, or until upgrade(). */
   readonly version: number;
   /**
    * The position that this process has applied. It includes every command whose execute() has settled here. Inside a query, it
@@ -210,7 +308,86 @@ export interface Machine<D extends AnyDefinedMachine = AnyDefinedMachine> extend
    * falls behind by 10,000 commands or 16 MiB gets a reset instead. Ends when the machine is closed.
    */
   watchCommands(options?: { readonly signal?: AbortSignal | undefined }): AsyncIterable<MachineEvent<D>>;
-  /** Rejects pending calls with CLOSED, and tries to store a snapshot, so that the next start replays nothing. Never rejects. */
+  /**
+   * Yields the result of `read` on the local state, and then each different one. A slow consumer gets only the latest. The rules
+   * of query() apply, and the iteration throws what `read` throws. It ends when the machine is closed.
+   *
+   * @example
+   * for await (const { value } of machine.watchQuery((state) => state.balances.get("ann"))) if (value !== 0) break;
+   */
+  watchQuery<T>(read: (state: D["~types"]["state"]) => T): AsyncIterable<QueryUpdate<T>>;
+  watchQuery<T>(
+    options: { readonly signal?: AbortSignal | undefined } | undefined,
+    read: (state: D["~types"]["state"]) => T,
+  ): AsyncIterable<QueryUpdate<T>>;
+  /**
+   * Returns the staleness bound: the local state includes every command acknowledged more than this many milliseconds ago. It
+   * checks with a quorum once per second, so the result stays near or below 1,000, and grows during a partition.
+   */
+  stalenessMs(): number;
+  /**
+   * Runs `handler` for the effects of this name, in turn with the other processes that do so. An effect is done once the handler
+   * has returned, and is retried if that throws or its process dies. Effects wait while no process handles them.
+   */
+  work<Name extends keyof D["~types"]["effects"] & string>(
+    effect: Name,
+    handler: EffectHandler<D["~types"]["effects"][Name]>,
+  ): QueueWorker;
+  work<Name extends keyof D["~types"]["effects"] & string>(
+    effect: Name,
+    options: EffectWorkOptions | undefined,
+    handler: EffectHandler<D["~types"]["effects"][Name]>,
+  ): QueueWorker;
+  /**
+   * Confirms a manual upgrade, and resolves with the version in effect once it is the processes' newest. Rejects with REJECTED
+   * while some process has older code. `timeoutMs` defaults to a minute.
+   */
+  upgrade(options?: CallOptions): Promise<number>;
+  /**
+   * Closes its workers, rejects pending calls with CLOSED, and tries to store a snapshot, so that the next start replays nothing.
+   * Never rejects.
+   */
+  close(): Promise<void>;
+}
+
+/** The type of the part of a state that a path leads to. */
+export type StateAt<T, Path> = Path extends readonly [infer Key, ...infer Rest]
+  ? T extends ReadonlyMap<unknown, infer Value> | ReadonlySet<infer Value> | readonly (infer Value)[]
+    ? StateAt<Value, Rest> | undefined
+    : Key extends keyof T
+      ? StateAt<T[Key], Rest> | (string extends keyof T ? undefined : number extends keyof T ? undefined : never)
+      : unknown extends T
+        ? unknown
+        : undefined
+  : Path extends readonly []
+    ? T
+    : unknown;
+
+/**
+ * Calls a machine through a process that has it open, and holds no copy of the state. Its calls reject with UNAVAILABLE if no
+ * process has, and with NOT_FOUND if there is no such machine. From the first call on, it keeps this process alive until it is closed.
+ */
+export interface RemoteMachine<D extends AnyDefinedMachine = AnyDefinedMachine> extends AsyncDisposable {
+  /** Exists only for the compiler. */
+  readonly "~calls": D["~types"]["calls"];
+  readonly name: string;
+  /**
+   * Like Machine.execute(), but calls that are in flight together may be applied in any order. A result may take 1 MiB. An error
+   * that the command throws becomes a plain `Error` with the same `name`, `message` and `code`.
+   */
+  execute<Name extends keyof D["~types"]["calls"]>(
+    name: Name,
+    ...rest: D["~types"]["calls"][Name]["parameters"]
+  ): Promise<D["~types"]["calls"][Name]["result"]>;
+  /**
+   * Resolves with a copy of the part of the state that the properties, map keys and indexes in `path` lead to, or with undefined
+   * if there is none. It is linearizable, and has the shape of the version in effect. Rejects with INVALID_ARGUMENT above 1 MiB.
+   */
+  get<const Path extends readonly (string | number)[] = []>(
+    path?: Path,
+    options?: CallOptions,
+  ): Promise<StateAt<D["~types"]["state"], Path>>;
+  /** Rejects pending calls with CLOSED. Never rejects. */
   close(): Promise<void>;
 }
 
@@ -230,4 +407,6 @@ export interface MachineInfo {
   readonly tailEntries: number;
   /** The processes that have the machine open and may write to it, with the newest version that each supports. */
   readonly processes: readonly { readonly version: number; readonly isServing: boolean }[];
+  /** Whether one of them has a newer version that waits for the confirmation of a manual upgrade. */
+  readonly awaitsUpgrade: boolean;
 }

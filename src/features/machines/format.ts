@@ -46,6 +46,10 @@ export class MachineKeys {
   readonly replay: string;
   /** Written only to get a timestamp. */
   readonly clock: string;
+  /** The version up to which a manual upgrade may go, while the call that confirms it lasts. */
+  readonly confirmedVersion: string;
+  /** Precedes the name of an effect, in the key that has the ID of the last one that has become a job. */
+  readonly relays: string;
 
   constructor(namespace: string, name: string) {
     this.name = name;
@@ -59,6 +63,8 @@ export class MachineKeys {
     this.processes = `${this.control}processes/`;
     this.replay = `${this.control}replay`;
     this.clock = `${this.control}clock`;
+    this.confirmedVersion = `${this.control}confirmed-version`;
+    this.relays = `${this.prefix}relays/`;
   }
 
   /** Returns the revision that the writer of a log entry had applied. */
@@ -77,12 +83,18 @@ export function sortableNumber(value: number): string {
   return value.toString(16).padStart(14, "0");
 }
 
-/** An input that JSON cannot represent is in `encoded`. `fingerprint` is a hash of the call that has the idempotency `key`. */
-export type LoggedCommand = readonly [
-  name: string,
-  input?: unknown,
-  extras?: { readonly encoded?: string; readonly key?: string; readonly fingerprint?: string },
-];
+export type LoggedCommand = readonly [name: string, input?: unknown, extras?: CommandExtras];
+
+interface CommandExtras {
+  /** An input that JSON cannot represent. */
+  readonly encoded?: string;
+  /** The idempotency key, and a hash of the call that has it. */
+  readonly key?: string;
+  readonly fingerprint?: string;
+  /** The name and the ID of the timer that fires, which has the input. The command has no effect unless that one is pending. */
+  readonly timer?: string;
+  readonly id?: number;
+}
 
 /** Has no effect unless `version` is the one in effect. */
 export interface CommandsEntry {
@@ -103,7 +115,9 @@ export type MachineLogEntry =
   /** The digest that a majority had at the check at `revision`. Without a majority, it has the `voters` instead. */
   | { readonly kind: "verdict"; readonly revision: number; readonly digest?: string; readonly voters?: readonly string[] }
   /** Has no effect unless `version` is the next one, and its migration succeeds. */
-  | { readonly kind: "upgrade"; readonly version: number };
+  | { readonly kind: "upgrade"; readonly version: number }
+  /** Takes the effects of this name, up to that ID, out of the outbox. Its transaction has added their jobs. */
+  | { readonly kind: "relay"; readonly effect: string; readonly throughId: number };
 
 /** The part of a replica's state that is not the application's, as of the entry at `revision`. */
 export interface ReplicaPosition {
@@ -119,6 +133,8 @@ export interface ReplicaPosition {
   clockMs: number;
   /** A hash of all the commands' writes. */
   writesHash: number;
+  /** The number of fencing tokens, timers and effects so far. */
+  tokens: number;
 }
 
 export type CommandCalls = readonly [command: string, calls: number, checkDueAtMs: number];
@@ -149,6 +165,8 @@ export interface ProcessRecord {
   /** The newest format that it supports, and the hash of each version's source. 1.0.0-rc.5 has neither. */
   readonly format?: number;
   readonly sources?: Readonly<Record<number, string>>;
+  /** Set if it lets a new version take effect only once that has been confirmed. */
+  readonly upgrade?: "manual" | undefined;
   readonly status: "loading" | "joining" | "serving" | "stuck";
   /** Whether it has served before, and so keeps its vote while it reloads. */
   readonly hasServed?: boolean;
@@ -201,7 +219,7 @@ export function decodeLogEntry(packed: Uint8Array): DecodedEntry | undefined {
   const isValid =
     entry?.kind === "commands"
       ? Number.isFinite(entry.atMs) && Array.isArray(entry.commands) && entry.commands.every(isLoggedCommand)
-      : ["check", "verdict", "upgrade"].includes(entry?.kind ?? "");
+      : ["check", "verdict", "upgrade", "relay"].includes(entry?.kind ?? "");
   return isValid ? { entry: entry!, bytes: bytes!.length } : undefined;
 }
 
@@ -222,10 +240,22 @@ export function parseManifest(bytes: Uint8Array): SnapshotManifest | undefined {
   const stored = decodeJson(bytes) as (Partial<SnapshotManifest> & { readonly snapshot?: object }) | undefined;
   if (typeof stored?.id !== "string") return undefined;
   const sizes = { chunks: Number.MAX_SAFE_INTEGER, totalBytes: stored.stateBytes, baseBytes: stored.stateBytes };
-  const implied = { format: 1, clockMs: stored.atMs, hasCodec: true, nextId: 0, calls: [], ...sizes };
+  const implied = { format: 1, clockMs: stored.atMs, hasCodec: true, nextId: 0, tokens: 0, calls: [], ...sizes };
   const manifest = { ...implied, ...stored, ...stored.snapshot } as SnapshotManifest;
   const { revision, version, entries, logBytes, atMs, clockMs, writesHash, stateBytes, encodeMs, nextId } = manifest;
-  const numbers = [revision, version, entries, logBytes, atMs, clockMs, writesHash, stateBytes, encodeMs, nextId];
+  const numbers = [
+    revision,
+    version,
+    entries,
+    logBytes,
+    atMs,
+    clockMs,
+    writesHash,
+    stateBytes,
+    encodeMs,
+    nextId,
+    manifest.tokens,
+  ];
   return numbers.every(Number.isFinite) ? manifest : undefined;
 }
 

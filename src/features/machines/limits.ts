@@ -11,6 +11,9 @@ export const MACHINE_HUNG_MS = 10_000;
 /** How long a result, or a process that opens, waits for a verdict while all commands have the same source. */
 export const MACHINE_PROBATION_WAIT_MS = 1_000;
 
+/** The size of a part of the state, or of a result, for a caller without a copy. */
+export const MACHINE_REPLY_BYTES_MAX: number = 1 << 20;
+
 // client/checkpointer.ts
 /** Minimum time between two comparisons of digests. It grows with their cost, and with the number of processes. */
 export const MACHINE_CHECK_INTERVAL_MS = 1_000;
@@ -22,6 +25,13 @@ export const MACHINE_BACKOFF_MS_MAX = 30_000;
 /** A command is run twice after this time on the machine's steady clock, so every call of a rare one is. Replicated. */
 export const MACHINE_RERUN_INTERVAL_MS = 10_000;
 
+// client/effect-queues.ts
+/** With a queue's default backoff, the attempts last for about eight hours. The timeout frees the slot of a hung handler. */
+export const EFFECT_POLICY_DEFAULT: Readonly<Record<"maxAttempts" | "attemptTimeoutMs", number>> = {
+  maxAttempts: 20,
+  attemptTimeoutMs: 300_000,
+};
+
 // client/machine-log.ts
 /** A process that sends commands compares its clock with the cluster's this often. */
 export const MACHINE_TIME_REFRESH_MS = 10_000;
@@ -29,6 +39,10 @@ export const MACHINE_TIME_REFRESH_MS = 10_000;
 // client/machine-waits.ts
 /** The precision of timeouts. One timer serves all calls of a handle. */
 export const MACHINE_SWEEP_INTERVAL_MS = 50;
+
+// client/process-turn.ts
+/** How much later than the next older process one fires a timer, or queues an effect. It covers a commit under load. */
+export const MACHINE_TURN_MS = 250;
 
 // node/log-lookups.ts
 /** Minimum interval between two scans for long polls whose time is up. */

@@ -35,5 +35,10 @@ export function localMachineMetrics(lister: Lister): FeatureMetric[] {
     ["snapshots", "snapshots_total", "Total number of snapshots that this process has stored."],
     ["loads", "loads_total", "Total number of times that this process has loaded the machine from a snapshot."],
     ["divergences", "divergences_total", "Total number of times that this process's digest differed from the recorded one."],
+    ["fenced", "fenced_commands_total", "Total number of this process's commands that the store rejected for a lost fence."],
+    ["timers", "fired_timers_total", "Total number of timers that this process has seen fire."],
+    ["pendingTimers", "pending_timers", "The number of timers that have yet to fire."],
+    ["pendingEffects", "unqueued_effects", "The number of effects that are not yet jobs of their queues."],
+    ["remoteCalls", "remote_calls_total", "Total number of reads and commands that this process has served for other callers."],
   ]);
 }

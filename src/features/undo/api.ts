@@ -28,7 +28,15 @@ export interface RevertSource {
 }
 
 /** `timeoutMs` applies to each request. */
-export interface RevertOptions extends CallOptions {
+export interface UndoOptions extends CallOptions {
+  /**
+   * A state machine is more than its keys, so only a backup can copy or restore one. By default, meeting one rejects with
+   * INVALID_ARGUMENT. "skip" leaves it out.
+   */
+  readonly ifMachine?: "reject" | "skip" | undefined;
+}
+
+export interface RevertOptions extends UndoOptions {
   /** A revision, or a time in any form that getRevisionAt() accepts. */
   readonly to: Revision | Date | string;
   /**
@@ -58,8 +66,11 @@ export interface RevertPlan {
   readonly writtenAt: Date | undefined;
   /** In key order. */
   readonly changes: readonly RevertChange[];
-  /** Keys that differ but are left alone, because they are or were leased, or hold the state of a queue or another feature. */
-  readonly skipped: readonly { readonly key: Key; readonly reason: "leased" | "reserved" }[];
+  /**
+   * Keys that differ but are left alone, because they are or were leased, or hold the state of a queue or another feature. It
+   * also has the prefix of each state machine.
+   */
+  readonly skipped: readonly { readonly key: Key; readonly reason: "leased" | "reserved" | "machine" }[];
   /**
    * Writes the changes, atomically in groups of up to 64 keys. A key that has changed since the preview is
    * left alone and listed in `conflicts`. After an error, preview again to see what remains.
@@ -67,14 +78,12 @@ export interface RevertPlan {
   apply(options?: CallOptions): Promise<{ readonly applied: number; readonly conflicts: readonly Key[] }>;
 }
 
-/** `timeoutMs` applies to each request. */
-export interface ExportOptions extends CallOptions {
+export interface ExportOptions extends UndoOptions {
   /** Defaults to the current revision. */
   readonly revision?: Revision | undefined;
 }
 
-/** `timeoutMs` applies to each request. */
-export interface ImportOptions extends CallOptions {
+export interface ImportOptions extends UndoOptions {
   /** What to do with a key that has another value. Defaults to "keep". */
   readonly ifExists?: "keep" | "overwrite" | undefined;
   /** Validates and counts without writing. Default: false. */

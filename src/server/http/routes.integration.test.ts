@@ -59,6 +59,8 @@ const EXPECTED: Readonly<Record<string, string>> = {
   "POST /v1/queues/q/claims/junk/fail": "401 401 403 403 400",
   "POST /v1/channels/c/messages": "401 401 400 400 400",
   "GET /v1/channels/c/messages?namespace=a/": "401 401 403 200 200",
+  "GET /v1/machines/m/state?namespace=a/": "401 401 403 404 404",
+  "POST /v1/machines/m/commands/c": "401 401 403 403 404",
   "GET /v1/openapi.json": "200 200 200 200 200",
   "GET /": "200 200 200 200 200",
   "POST /": "401 401 400 400 400",

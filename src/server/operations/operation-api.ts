@@ -2,7 +2,7 @@
  * Serves operations over gRPC and as JSON, and describes them in OpenAPI. Every call goes through its caller's own client, as
  * with connect(), which authorizes each step and counts it against the caller's limits.
  */
-import { EngineError, invalidArgument } from "../../errors.ts";
+import { EngineError, invalidArgument, type AnyEngineError } from "../../errors.ts";
 import { decodeText } from "../../host/text.ts";
 import { RpcError } from "../../rpc/index.ts";
 import { VERSION } from "../../version.ts";
@@ -29,8 +29,8 @@ const ERRORS = {
   400: "The request is invalid and has changed nothing. The message starts with the name of the field.",
   401: "The token is missing or invalid.",
   403: "The user lacks a permission.",
-  404: "The job or the path does not exist.",
-  409: "The claim has ended, so stop working on its job. For a retry, a newer job has taken the key.",
+  404: "The job, the machine or the path does not exist.",
+  409: "The claim has ended, so stop working on its job. Or a newer job has the key of a retry, or a machine's command has thrown.",
   429: "The backlog is full, or a limit is exceeded. Retry later.",
   501: "The cluster has not finished its upgrade to a version that supports the request.",
   503: "This member cannot serve the request. Try another.",
@@ -50,7 +50,15 @@ export type OperationHandler<Request> = (client: NamespacedClient, request: Requ
 export function toOperationError(error: unknown): unknown {
   if (!EngineError.is(error)) return error;
   const { code, message } = toWireError(error) as RpcError;
-  return new RpcError(code, EXPLAINED_CODES.has(error.code) ? error.message : message, { cause: error });
+  const isExplained = EXPLAINED_CODES.has(error.code) || isAboutProcess(error);
+  return new RpcError(code, isExplained ? error.message : message, { cause: error });
+}
+
+/** etcd has no error for an application's process that is missing. */
+function isAboutProcess(error: AnyEngineError): boolean {
+  return error.code === "TIMEOUT"
+    ? error.details.waitedFor === "process"
+    : error.code === "UNAVAILABLE" && error.details.reason === "noProcess";
 }
 
 export function clientIn(backend: Backend, caller: Caller, namespace: unknown): NamespacedClient {
@@ -165,7 +173,7 @@ function describeApi(operations: OperationTable): object {
   }
   return {
     openapi: "3.1.0",
-    info: { title: "d-engine queues, rate limiters and channels", version: VERSION },
+    info: { title: "d-engine queues, rate limiters, channels and state machines", version: VERSION },
     security: [{}, { token: [] }],
     paths,
     components: {

@@ -5,9 +5,10 @@ import { fieldsOf, fieldTypeOf, toJsonName } from "../../wire/schema/messages.ts
 import { methodRows } from "../../wire/schema/services.ts";
 import { readJsonRequest, readRequest, type Schema } from "./schema.ts";
 import { QUEUE_OPERATIONS, type QueueOperationName } from "../../features/queues/server/queue-operations.ts";
+import { MACHINE_SERVER } from "../../features/machines/server/feature.ts";
 import { RATE_LIMIT_SERVER } from "../../features/rate-limits/server/feature.ts";
 
-const OPERATIONS = { ...QUEUE_OPERATIONS, ...RATE_LIMIT_SERVER.operations };
+const OPERATIONS = { ...QUEUE_OPERATIONS, ...RATE_LIMIT_SERVER.operations, ...MACHINE_SERVER.operations };
 const PROTO_TYPES = { string: "string", integer: "int64", number: "double", boolean: "bool" } as Record<string, string>;
 
 function shapeOfSchema({ type = "string", properties, items }: Schema): unknown {
@@ -27,7 +28,7 @@ function shapeOfMessage(message: string, isRequest: boolean): unknown {
 }
 
 void test("the table of operations has the fields of the .proto file", () => {
-  const rows = methodRows().filter(([service]) => service.startsWith("d_engine.queues."));
+  const rows = methodRows().filter(([service]) => /^d_engine\.(?:queues|machines)\./.test(service));
   assert.equal(rows.length, Object.keys(OPERATIONS).length);
   for (const [, name, [, request, response]] of rows) {
     const operation = OPERATIONS[name as QueueOperationName];

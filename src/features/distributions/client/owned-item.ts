@@ -4,7 +4,7 @@ import { EngineError } from "../../../errors.ts";
 import type { ItemHandler } from "../api.ts";
 import type { CallOptions } from "../../../client/kv.ts";
 import type { Lease } from "../../../client/lease.ts";
-import type { Op, Txn, TxnResult } from "../../../client/transaction.ts";
+import type { Comparison, Op, Txn, TxnResult } from "../../../client/transaction.ts";
 import { withoutStack } from "../../../host/async/caller-stack.ts";
 import { Cancellation } from "../../../host/async/cancellation.ts";
 import { TaskTenure, type RunHolder } from "../../tasks/client/task-tenure.ts";
@@ -117,11 +117,17 @@ export class OwnedItem implements RunHolder {
     return withoutStack(() => new EngineError("CLOSED", `item ${this.item} ${this.#stopReason}`, {}));
   }
 
-  markLost(reason = "its owner key was deleted or overwritten"): void {
+  markLost(reason?: string): void {
+    this.cancellation.cancel(() => withoutStack(() => this.createLostError(reason)));
+  }
+
+  createLostError(reason = "its owner key was deleted or overwritten"): EngineError {
     const { item: name, token } = this;
-    this.cancellation.cancel(() =>
-      withoutStack(() => new EngineError("LOST", `item ${name} was lost: ${reason}`, { resource: "item", name, token })),
-    );
+    return new EngineError("LOST", `item ${name} was lost: ${reason}`, { resource: "item", name, token });
+  }
+
+  toComparisons(namespace: string = this.#host.scope.namespace): Comparison[] {
+    return [{ key: namespace + this.#key, createRevision: this.token, lease: this.#host.lease.id }];
   }
 
   isLost(): boolean {
@@ -146,9 +152,7 @@ export class OwnedItem implements RunHolder {
   }
 
   #ifOwned<O extends Op>(op: O, options?: CallOptions): Promise<TxnResult<readonly [O], readonly []>> {
-    const { scope, lease } = this.#host;
-    const compare = [{ key: this.#key, createRevision: this.token, lease: lease.id }];
-    return scope.client.txn({ compare, success: [op] }, options);
+    return this.#host.scope.client.txn({ compare: this.toComparisons(""), success: [op] }, options);
   }
 
   /** A replica that has ended need not retry, because revoking its lease deletes the key. */

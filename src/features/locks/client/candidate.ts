@@ -1,6 +1,7 @@
 /** One entry in a lock's queue, with its lease: first as a waiter, then as the holder. */
 import { EngineError } from "../../../errors.ts";
 import type { Clock, Timer } from "../../../host/time/clock.ts";
+import type { Fence } from "../../../client/fence.ts";
 import type { Placement } from "../../../client/internal-calls.ts";
 import type { CallOptions, Revision } from "../../../client/kv.ts";
 import { LEASE_CLOSE_TIMEOUT_MS } from "../../../client/limits.ts";
@@ -32,7 +33,7 @@ const RELEASED_REASON = "released by its holder";
 /** The loss of a key, as opposed to that of its lease or its watch. */
 export class KeyLostError extends EngineError<"LOST"> {}
 
-export class Candidate {
+export class Candidate implements Fence {
   readonly request: LockRequest;
   /** The key in the first of the request's queues. */
   readonly key: string;
@@ -235,8 +236,17 @@ export class Candidate {
     this.cancellation.cancel(() => withoutStack(() => this.#lostError(reason)));
   }
 
-  #ownershipComparisons(): Comparison[] {
-    return this.request.names.map((name) => ({ key: this.keyIn(name), createRevision: this.token, lease: this.#lease.id }));
+  #ownershipComparisons(namespace = ""): Comparison[] {
+    const { token: createRevision } = this;
+    return this.request.names.map((name) => ({ key: namespace + this.keyIn(name), createRevision, lease: this.#lease.id }));
+  }
+
+  toComparisons(): Comparison[] {
+    return this.#ownershipComparisons(this.#scope.namespace);
+  }
+
+  createLostError(): EngineError {
+    return this.#lostError(KEY_LOST_REASON);
   }
 
   #lostError(reason: string): EngineError {

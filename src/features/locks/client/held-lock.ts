@@ -1,8 +1,20 @@
 /** The handles given to the holder of a lock or leadership. See the Lock and Leadership interfaces. */
 import { invalidArgument } from "../../../errors.ts";
+import type { Fence, FenceHolder } from "../../../client/fence.ts";
+import { describeValue } from "../../../client/validation.ts";
 import type { CallOptions, Value } from "../../../client/kv.ts";
-import type { Leadership, Lock } from "../api.ts";
+import type { Leadership, Lock, LockContext } from "../api.ts";
 import type { Candidate } from "./candidate.ts";
+
+/** Returns the execute() of a holder. */
+export function bindExecute(fence: FenceHolder): LockContext["execute"] {
+  return async (target, name, ...[input, options]) => {
+    const machine = target as unknown as { execute?(...parameters: readonly unknown[]): Promise<unknown> } | undefined;
+    if (typeof machine?.execute !== "function")
+      throw invalidArgument("machine", `must be a machine that is open, got ${describeValue(target)}`);
+    return await machine.execute(name, input, { ...(options as object | undefined), fence });
+  };
+}
 
 /** The methods are bound because callers destructure them: `({ txn, throwIfLost }) => ...`. */
 export class HeldLock implements Lock {
@@ -16,6 +28,10 @@ export class HeldLock implements Lock {
     this.name = candidate.request.name;
     this.key = candidate.key;
     this.token = candidate.token;
+  }
+
+  get "~fence"(): Fence {
+    return this.#candidate;
   }
 
   get signal(): AbortSignal {
@@ -32,6 +48,7 @@ export class HeldLock implements Lock {
   readonly remainingMs: Lock["remainingMs"] = () => this.#candidate.remainingMs();
   readonly throwIfLost: Lock["throwIfLost"] = () => this.#candidate.throwIfLost();
   readonly txn: Lock["txn"] = (txn, options) => this.#candidate.txn(txn, options);
+  readonly execute: Lock["execute"] = bindExecute(this);
   readonly release: Lock["release"] = (options) => this.#candidate.release(options);
   readonly close: Lock["close"] = () => this.#candidate.close();
 

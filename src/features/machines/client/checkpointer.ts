@@ -121,7 +121,9 @@ export class Checkpointer {
   get #canUpgrade(): boolean {
     const version = this.#follower.replica?.position.version;
     if (version === undefined || !this.#runtime.code.versions.has(version + 1) || !this.#registry.isRegistered) return false;
-    return this.#registry.others.every((other) => other.version > version);
+    const { others, processes, confirmedVersion } = this.#registry;
+    const isAllowed = confirmedVersion > version || processes.values().every(({ upgrade }) => upgrade !== "manual");
+    return isAllowed && others.every((other) => other.version > version);
   }
 
   /** Resolves once a snapshot has all commands, or warns if it turns out that none can be stored. Never rejects. */
@@ -199,10 +201,7 @@ export class Checkpointer {
     if (this.#isSnapshotDue(replica) || (needsConfirmation && last.commands > last.verified)) return freeAt;
     // In format 1, each check makes every process encode the state.
     if (this.#uncheckedSince === undefined || (replica.position.format === 1 && !this.#wasSmall)) return Number.POSITIVE_INFINITY;
-    const rank = Math.max(
-      0,
-      serving.findIndex(([each]) => each === session),
-    );
+    const { rank = 0 } = this.#registry;
     const check = this.#follower.lastCheck;
     const intervalMs = Math.max(
       MACHINE_CHECK_INTERVAL_MS,
@@ -415,7 +414,10 @@ export class Checkpointer {
     const isAlone = { range, createRevision: { lessThan: this.#registry.revision + 1 } };
     // Without the current rules, this process could not apply a command that slips in.
     const lastRevision = replica.rules === undefined ? position.revision : undefined;
-    const options = { format: position.format, compare: [isAlone], lastRevision, signal: stopped.signal };
+    // A confirmation that has ended meanwhile no longer counts.
+    const { confirmedVersion } = this.#registry;
+    const isConfirmed = confirmedVersion > 0 ? [{ key: log.keys.confirmedVersion, value: String(confirmedVersion) }] : [];
+    const options = { format: position.format, compare: [isAlone, ...isConfirmed], lastRevision, signal: stopped.signal };
     try {
       try {
         if (next !== undefined) await this.#runtime.runSliced(replica.rehearseMigration(next));

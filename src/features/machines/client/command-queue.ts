@@ -4,43 +4,35 @@
  *
  * The engine applies the batch's transaction at most once, also across a failover, so nothing here retries a write.
  */
-import type { Revision } from "../../../client/kv.ts";
+import { fenceOf, type Fence } from "../../../client/fence.ts";
+import type { CallOptions, Revision } from "../../../client/kv.ts";
 import { TAKEOVER_WAIT_MS_MAX } from "../../../client/limits.ts";
-import { toValueIssues, type SchemaResult } from "../../../client/schema.ts";
-import { CALL_OPTIONS, checkName, checkOptions, checkSignal, checkTimeout, describeValue } from "../../../client/validation.ts";
-import {
-  asEngineError,
-  blameArgument,
-  EngineError,
-  invalidArgument,
-  invalidValue,
-  overLimitError,
-  withOverallTimeout,
-} from "../../../errors.ts";
+import type { SchemaResult } from "../../../client/schema.ts";
+import { CALL_OPTIONS, checkOptions, checkSignal, checkTimeout } from "../../../client/validation.ts";
+import { asEngineError, EngineError, overLimitError, withOverallTimeout } from "../../../errors.ts";
 import type { Undo } from "../../../host/async/cancellation.ts";
 import { RETRY_AFTER_QUEUE_MS } from "../../../host/limits.ts";
-import { bestEffort } from "../../../host/best-effort.ts";
-import { createHash } from "../../../host/node-builtins.ts";
 import type { ExecuteOptions } from "../api.ts";
 import { MACHINE_WAITERS_MAX } from "../limits.ts";
-import { nondeterminismError } from "./determinism-checker.ts";
+import { CHARACTER_BYTES_MAX, type CommandEncoder, type EncodedCall } from "./command-encoder.ts";
 import type { MachineOutcome } from "./idempotency-table.ts";
 import { encodeLogEntry, type DecodedEntry, type LoggedCommand, type MachineFormat } from "../format.ts";
 import type { AppendOptions } from "./machine-log.ts";
 import type { MachineReplica } from "./machine-replica.ts";
 import type { MachineRules } from "./machine-rules.ts";
 import type { MachineRuntime } from "./machine-runtime.ts";
-import { describeInputLimit, encodeInput, JsonCopier, parseValue } from "./machine-values.ts";
 import { failOnAbort, recreateError, type CreateCallError, type TimedWaiter } from "./machine-waits.ts";
 
-const KNOWN_EXECUTE: ReadonlySet<string> = new Set([...CALL_OPTIONS, "idempotencyKey"]);
+export const KNOWN_EXECUTE: ReadonlySet<string> = new Set([...CALL_OPTIONS, "idempotencyKey", "fence"]);
 /** A snapshot can be taken only between batches, so this limits the tail when commands are slow. */
 const BATCH_COMMANDS_MAX = 1_024;
 /** Queries wait for the end of an entry, so a batch of slow commands is cut to about this time. */
 const BATCH_MS_MAX = 50;
 const BATCH_CHARACTERS_MAX = 128 << 10;
-/** The longest escape of JSON. */
-const CHARACTER_BYTES_MAX = 6;
+/** A batch compares the keys of its fences, beside at most this many of the machine's own. */
+const OWN_COMPARISONS = 2;
+/** About what a comparison takes in a request, beside its key. */
+const COMPARISON_CHARACTERS = 16;
 const QUEUED_CHARACTERS_MAX = 64 << 20;
 /** A batch's transaction reports its own timeout, and knows better whether it may have been applied. */
 const TXN_TIMEOUT_GRACE_MS = 400;
@@ -55,19 +47,22 @@ export interface QueueHost {
   commandMs(): number;
 }
 
-class Call implements TimedWaiter {
+class Call implements TimedWaiter, EncodedCall {
   deadline: number;
   readonly timeoutMs: number;
   isSuspendable = false;
   readonly name: string;
   /** The input, if it may have to be validated again for the next version. */
   kept: { readonly input: unknown } | undefined;
-  idempotency: { readonly key: string; fingerprint: string | undefined } | undefined;
+  idempotency: EncodedCall["idempotency"];
+  fence: Fence | undefined;
   /** The command, and the version for which it was validated. Undefined while a schema is at work. */
   command: LoggedCommand | undefined;
   version = 0;
   characters = 0;
   isSent = false;
+  /** Whether an earlier entry with this call has been committed, but its result is gone. */
+  isRepeated = false;
   isSettled = false;
   undo: Undo | undefined;
   resolve!: (value: unknown) => void;
@@ -82,13 +77,14 @@ class Call implements TimedWaiter {
   }
 
   fail(createError: CreateCallError): void {
-    this.#queue.settle(this, true, createError(this.isSent));
+    this.#queue.settle(this, true, createError(this.isSent || this.isRepeated));
   }
 }
 
 interface Batch {
   readonly key: string;
   readonly calls: readonly Call[];
+  readonly fences: ReadonlySet<Fence>;
   /** Until it is applied, which may change the inputs. */
   decoded: DecodedEntry | undefined;
   /** Set once the entry is committed. */
@@ -102,8 +98,7 @@ export class CommandQueue {
   lastSent: { revision: Revision } = { revision: 0 };
   readonly #runtime: MachineRuntime;
   readonly #host: QueueHost;
-  readonly #maxCommandBytes: number;
-  readonly #json: JsonCopier;
+  readonly #encoder: CommandEncoder;
   /** May still contain calls that have timed out. */
   #queued: Call[] = [];
   #pendingCalls = 0;
@@ -111,36 +106,49 @@ export class CommandQueue {
   #batch: Batch | undefined;
   #isFlushScheduled = false;
 
-  constructor(runtime: MachineRuntime, host: QueueHost) {
+  constructor(runtime: MachineRuntime, encoder: CommandEncoder, host: QueueHost) {
     this.#runtime = runtime;
     this.#host = host;
     runtime.waits.listCalls = () => (this.#pendingCalls === 0 ? [] : this.#unsettled);
-    this.#maxCommandBytes = runtime.log.keys.maxValueBytes(runtime.host.maxRequestBytes);
-    this.#json = new JsonCopier(this.#maxCommandBytes);
+    this.#encoder = encoder;
   }
 
   /** Throws if the call is rejected at once. */
   add(name: string, input: unknown, options: ExecuteOptions | undefined): Promise<unknown> {
-    const { code, host, waits } = this.#runtime;
-    if (!code.newest.commands.has(name)) {
-      const known = [...code.newest.commands.keys()].join(", ");
-      throw invalidArgument("name", `must be a command of machine ${code.name} (${known}), got ${describeValue(name)}`);
-    }
+    this.#encoder.checkCommand(name);
     this.#checkLimits();
-    const call = new Call(this, name, options?.timeoutMs ?? host.timeoutMs, waits.now);
-    call.isSuspendable = options?.timeoutMs === undefined && host.clock.suspendable !== undefined;
+    const call = this.#createCall(name, options?.timeoutMs);
     if (options !== undefined) this.#applyOptions(call, input, options);
     const rules = this.#host.rules();
-    if (rules !== code.newest) call.kept = { input: this.#copyIfPlain(input) };
+    if (rules !== this.#runtime.code.newest) call.kept = { input: this.#encoder.copyIfPlain(input) };
     this.#prepare(call, input, rules);
+    return this.#enqueue(call, options?.signal);
+  }
+
+  /** Adds a command that needs no validation. It rejects if `version` is no longer in effect when its turn comes. */
+  addLogged(command: LoggedCommand, version: number): Promise<unknown> {
+    const call = this.#createCall(command[0], undefined);
+    [call.command, call.version, call.characters] = [command, version, JSON.stringify(command).length];
+    this.#pendingCharacters += call.characters;
+    return this.#enqueue(call, undefined);
+  }
+
+  #createCall(name: string, timeoutMs: number | undefined): Call {
+    const { host, waits } = this.#runtime;
+    const call = new Call(this, name, timeoutMs ?? host.timeoutMs, waits.now);
+    call.isSuspendable = timeoutMs === undefined && host.clock.suspendable !== undefined;
+    return call;
+  }
+
+  #enqueue(call: Call, signal: AbortSignal | undefined): Promise<unknown> {
     const result = new Promise((resolve, reject) => {
       call.resolve = resolve;
       call.reject = reject;
     });
     this.#pendingCalls++;
     this.#queued.push(call);
-    waits.startSweeping();
-    call.undo = failOnAbort(call, options?.signal);
+    this.#runtime.waits.startSweeping();
+    call.undo = failOnAbort(call, signal);
     this.flushSoon();
     return result;
   }
@@ -159,74 +167,26 @@ export class CommandQueue {
     checkOptions(options, KNOWN_EXECUTE, "options");
     checkSignal(options.signal);
     checkTimeout(options.timeoutMs);
-    const { idempotencyKey: key } = options;
-    if (key === undefined) return;
-    checkName(key, "idempotencyKey");
-    // This precedes the schema, whose defaults may differ between attempts. An input that only a schema can read has none yet.
-    call.idempotency = { key, fingerprint: bestEffort(() => this.#fingerprintOf(call.name, input)) };
-  }
-
-  #fingerprintOf(name: string, input: unknown): string {
-    const json = this.#json.copy(input);
-    const text = this.#json.isJson ? JSON.stringify(json) : `~${encodeInput(input, true, this.#maxCommandBytes)}`;
-    return createHash("sha256").update(`${name} ${text}`).digest("base64url").slice(0, 16);
-  }
-
-  /** A copy of an instance would lack the private fields that a schema may read. */
-  #copyIfPlain(input: unknown): unknown {
-    const json = this.#json.copy(input);
-    return this.#json.isJson ? json : (bestEffort(() => parseValue(encodeInput(input, true, this.#maxCommandBytes))) ?? input);
+    call.idempotency = this.#encoder.toIdempotency(call.name, input, options.idempotencyKey);
+    if (options.fence !== undefined) call.fence = fenceOf(options.fence);
   }
 
   /** Throws, unless an asynchronous schema fails, in which case it rejects the call. */
-  #prepare(call: Call, input: unknown, { version, commands, schemas, forbiddenCalls }: MachineRules): void {
-    if (!commands.has(call.name)) {
-      const { name, newest } = this.#runtime.code;
-      const message =
-        `machine ${name} is still at version ${version}, which has no command ${call.name}. ` +
-        `Version ${newest.version} takes effect once all processes with older code have closed the machine`;
-      throw new EngineError("UNSUPPORTED", message, { feature: call.name, server: `version ${version}` });
-    }
-    const forbiddenCall = forbiddenCalls.get(call.name);
-    if (forbiddenCall !== undefined) throw nondeterminismError(this.#runtime.code.name, `command ${call.name}`, forbiddenCall);
-    call.version = version;
-    const schema = schemas.get(call.name);
-    if (schema === undefined) return this.#encode(call, input);
-    const accept = ({ value, issues }: SchemaResult): void => {
-      if (issues !== undefined) throw invalidInputError(call.name, toValueIssues(issues));
-      this.#encode(call, value);
-    };
-    const result = schema["~standard"].validate(input);
+  #prepare(call: Call, input: unknown, rules: MachineRules): void {
+    const result = this.#encoder.validate(call.name, input, rules);
+    call.version = rules.version;
+    if (result === undefined) return this.#encode(call, input);
+    const accept = (resolved: SchemaResult): void => this.#encode(call, this.#encoder.outputOf(call.name, resolved));
     if (!("then" in result)) return accept(result);
-    void result
+    void Promise.resolve(result)
       .then((resolved) => (call.isSettled ? undefined : accept(resolved)))
       .catch((error: unknown) => this.settle(call, true, error))
       .finally(() => this.flushSoon());
   }
 
   #encode(call: Call, input: unknown): void {
-    const { name } = call;
-    const json = this.#json.copy(input);
-    const { isJson, characters: jsonCharacters } = this.#json;
-    const max = this.#maxCommandBytes;
-    const allowsBuffer = this.#host.format() > 1;
-    const encoded =
-      isJson || input === undefined ? undefined : blameArgument("input", () => encodeInput(input, allowsBuffer, max));
-    const idempotency = call.idempotency && {
-      key: call.idempotency.key,
-      fingerprint: (call.idempotency.fingerprint ??= this.#fingerprintOf(name, input)),
-    };
-    let command: LoggedCommand;
-    if (isJson) command = idempotency === undefined ? [name, json] : [name, json, idempotency];
-    else if (idempotency === undefined && input === undefined) command = [name];
-    else command = [name, null, { ...idempotency, encoded: encoded ?? encodeInput(undefined, false, max) }];
-    const extras = idempotency === undefined ? 0 : idempotency.key.length + idempotency.fingerprint.length;
-    const characters = name.length + (encoded?.length ?? jsonCharacters) + extras + 8;
-    const bytes = CHARACTER_BYTES_MAX * characters > max ? Buffer.byteLength(JSON.stringify(command)) : 0;
-    if (bytes > max) throw invalidArgument("input", `${describeInputLimit(max)}, got ${bytes}`);
-    call.command = command;
-    call.characters = characters;
-    this.#pendingCharacters += characters;
+    this.#encoder.encode(call, input, this.#host.format());
+    this.#pendingCharacters += call.characters;
   }
 
   settle(call: Call, isError: boolean, value: unknown): void {
@@ -261,17 +221,18 @@ export class CommandQueue {
     this.#isFlushScheduled = false;
     const replica = this.#host.sender();
     const { log, waits } = this.#runtime;
-    const calls = replica === undefined || this.#batch !== undefined ? [] : this.#takeBatch(replica.rules!);
+    const fences = new Set<Fence>();
+    const calls = replica === undefined || this.#batch !== undefined ? [] : this.#takeBatch(replica.rules!, fences);
     if (replica === undefined || calls.length === 0) return waits.notify();
     for (const call of calls) call.isSent = true;
     const timeoutMs = shareTimeout(calls, waits.now);
     const { version, revision, format } = replica.position;
-    const times = { atMs: log.clusterNow(), clockMs: format === 1 ? undefined : log.steadyNow() };
-    const entry = { kind: "commands", version, ...times, commands: calls.map(({ command }) => command!) } as const;
+    const entry = { kind: "commands", version, ...log.timesOf(format), commands: calls.map(({ command }) => command!) } as const;
     const bytes = encodeLogEntry(entry);
-    const batch: Batch = { key: log.nextKey(revision), calls, decoded: { entry, bytes: bytes.length } };
+    const batch: Batch = { key: log.nextKey(revision), calls, fences, decoded: { entry, bytes: bytes.length } };
     this.#batch = batch;
-    void this.#send(batch, bytes, { format, timeoutMs });
+    const compare = fences.size === 0 ? [] : [...fences].flatMap((fence) => fence.toComparisons());
+    void this.#send(batch, bytes, { format, compare, timeoutMs });
   };
 
   /** Never rejects. */
@@ -283,9 +244,13 @@ export class CommandQueue {
       sent.revision = batch.revision ?? 0;
       waits.notify();
       if (batch.revision !== undefined) return this.checkForLostResults();
-      // Unless the machine has been deleted, a new format has overtaken the batch.
+      // Unless a fence is lost or the machine has been deleted, a new format has overtaken the batch.
       for (const call of batch.calls) call.isSent = false;
-      await log.confirmExistence({ timeoutMs: options.timeoutMs });
+      const call = { timeoutMs: options.timeoutMs };
+      await Promise.all([
+        log.confirmExistence(call),
+        ...[...batch.fences].map((fence) => this.#rejectIfLost(batch, fence, call)),
+      ]);
       if (this.#batch === batch) this.onApplied(undefined);
     } catch (error) {
       sent.revision = 0;
@@ -294,17 +259,37 @@ export class CommandQueue {
     }
   }
 
-  #takeBatch(rules: MachineRules): Call[] {
+  async #rejectIfLost({ calls }: Batch, fence: Fence, options: CallOptions): Promise<void> {
+    if (await this.#runtime.log.holds(fence, options)) return;
+    for (const call of calls) {
+      if (call.fence !== fence || call.isSettled) continue;
+      this.#runtime.counts.fenced++;
+      call.fail(recreateError(fence.createLostError()));
+    }
+  }
+
+  /** Adds the fences of the calls to `fences`. */
+  #takeBatch(rules: MachineRules, fences: Set<Fence>): Call[] {
     const calls: Call[] = [];
-    let remaining = Math.min(BATCH_CHARACTERS_MAX, this.#maxCommandBytes / CHARACTER_BYTES_MAX);
+    let remaining = Math.min(BATCH_CHARACTERS_MAX, this.#encoder.maxBytes / CHARACTER_BYTES_MAX);
+    let comparisons = OWN_COMPARISONS;
     const maxCalls = Math.min(BATCH_COMMANDS_MAX, BATCH_MS_MAX / this.#host.commandMs());
     let taken = 0;
     for (; taken < this.#queued.length && calls.length < maxCalls; taken++) {
       const call = this.#queued[taken]!;
       if (call.command !== undefined && call.version !== rules.version) this.#prepareAgain(call, rules);
       if (call.isSettled) continue;
-      if (call.command === undefined || (calls.length > 0 && call.characters > remaining)) break;
+      if (call.command === undefined) break;
       remaining -= call.characters;
+      if (call.fence !== undefined && !fences.has(call.fence)) {
+        for (const comparison of call.fence.toComparisons()) {
+          // Its create revision and its lease are compared separately.
+          comparisons += 2;
+          remaining -= COMPARISON_CHARACTERS + ("key" in comparison ? comparison.key.length : 0);
+        }
+      }
+      if (calls.length > 0 && (remaining < 0 || comparisons > this.#runtime.host.maxTxnOps)) break;
+      if (call.fence !== undefined) fences.add(call.fence);
       calls.push(call);
     }
     this.#queued = this.#queued.slice(taken);
@@ -314,8 +299,9 @@ export class CommandQueue {
   #prepareAgain(call: Call, rules: MachineRules): void {
     this.#dropCommand(call);
     try {
-      // Only the restore of a backup takes a machine back from the newest version.
-      if (call.kept === undefined) throw new EngineError("UNAVAILABLE", "the machine has been restored", { reason: "starting" });
+      // It is a timer's, or the restore of a backup has taken the machine back from the newest version.
+      if (call.kept === undefined)
+        throw new EngineError("UNAVAILABLE", "the machine's version has changed", { reason: "starting" });
       this.#prepare(call, call.kept.input, rules);
     } catch (error) {
       this.settle(call, true, error);
@@ -326,7 +312,9 @@ export class CommandQueue {
     if (this.#batch !== batch) return;
     this.#batch = undefined;
     for (const call of batch.calls)
-      call.fail(() => recreateError(withOverallTimeout(error, call.timeoutMs) as EngineError)(error.mayHaveApplied));
+      call.fail(() =>
+        recreateError(withOverallTimeout(error, call.timeoutMs) as EngineError)(error.mayHaveApplied || call.isRepeated),
+      );
     this.flushSoon();
   }
 
@@ -377,7 +365,10 @@ export class CommandQueue {
     const message =
       "this process fell so far behind that the command's result is gone; a call with an idempotencyKey would get it";
     const error = new EngineError("COMPACTED", message, { compactRevision: revision });
-    for (const call of batch.calls) if (call.idempotency === undefined) call.fail(recreateError(error));
+    for (const call of batch.calls) {
+      call.isRepeated = true;
+      if (call.idempotency === undefined) call.fail(recreateError(error));
+    }
     this.#queued = batch.calls.concat(this.#queued);
     this.flushSoon();
   }
@@ -408,8 +399,4 @@ function shareTimeout(calls: readonly Call[], now: number): number | undefined {
   for (const call of calls)
     if (call.deadline === deadline && call.isSuspendable === isDefault) call.deadline += TXN_TIMEOUT_GRACE_MS;
   return isDefault ? undefined : timeoutMs;
-}
-
-function invalidInputError(command: string, issues: Parameters<typeof invalidValue>[1]): EngineError {
-  return invalidValue(command, issues, "input");
 }

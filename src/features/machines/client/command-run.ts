@@ -2,20 +2,22 @@
 import { types } from "node:util";
 import { EngineError, messageOf } from "../../../errors.ts";
 import { bestEffort } from "../../../host/best-effort.ts";
-import type { MachineCommand, MachineContext } from "../api.ts";
+import type { MachineCommand } from "../api.ts";
+import type { LoggedContext, StagedActions } from "./command-context.ts";
 import type { MachineOutcome } from "./idempotency-table.ts";
 import { hashInSteps, runSteps } from "./encodable-state.ts";
 import { copyValue, detachError, isObjectValue } from "./machine-values.ts";
 import type { StateJournal } from "./state-journal.ts";
 import { hashPrimitive, mixHash } from "./write-hash.ts";
 
-const NO_RESULT: MachineOutcome = { isError: false, value: undefined };
+export const NO_RESULT: MachineOutcome = { isError: false, value: undefined };
 
 export interface CommandRun {
   readonly outcome: MachineOutcome;
   readonly hasThrown: boolean;
   /** Prepared, unless the command has thrown. It must be committed or rolled back. */
   readonly journal: StateJournal | undefined;
+  readonly staged: StagedActions | undefined;
   /** The objects that the command has reached, without those that only the copy of its result has. */
   readonly reachedObjects: number;
 }
@@ -25,7 +27,7 @@ export function startCommand(
   command: MachineCommand<object, unknown>,
   [root, journal]: readonly [root: object, journal: StateJournal | undefined],
   readInput: () => unknown,
-  context: MachineContext,
+  context: LoggedContext,
   wantsResult: boolean,
 ): CommandRun {
   try {
@@ -37,10 +39,10 @@ export function startCommand(
     }
     const outcome = wantsResult ? copyResult(result) : NO_RESULT;
     journal?.prepare();
-    return { outcome, hasThrown: false, journal, reachedObjects };
+    return { outcome, hasThrown: false, journal, staged: context.staged, reachedObjects };
   } catch (error) {
     const outcome = { isError: true, value: wantsResult ? detachError(error) : error };
-    return { outcome, hasThrown: true, journal, reachedObjects: 0 };
+    return { outcome, hasThrown: true, journal, staged: context.staged, reachedObjects: 0 };
   }
 }
 
@@ -53,7 +55,7 @@ export function hashRun({ outcome: { isError, value }, hasThrown, journal }: Com
 
 /** Describes a run, for the comparison with another in the same process. */
 export function describeRun(run: CommandRun): string {
-  return run.hasThrown ? `threw ${bestEffort(() => messageOf(run.outcome.value))}` : String(hashRun(run));
+  return run.hasThrown ? `threw ${bestEffort(() => messageOf(run.outcome.value))}` : `${hashRun(run)} ${run.staged?.hash}`;
 }
 
 /** Only some processes copy a result, so a failure to do so must not fail the command. */
@@ -61,8 +63,11 @@ function copyResult(result: unknown): MachineOutcome {
   try {
     return { isError: false, value: copyValue(result) };
   } catch (error) {
-    const reason = `the command was applied, but its result cannot be returned: ${messageOf(error)}`;
-    const value = new EngineError("INVALID_ARGUMENT", reason, { argument: "definition", reason }, { mayHaveApplied: true });
-    return { isError: true, value, wasApplied: true };
+    return { isError: true, value: uncopyableResultError(error), wasApplied: true };
   }
+}
+
+export function uncopyableResultError(cause: unknown): EngineError {
+  const reason = `the command was applied, but its result cannot be returned: ${messageOf(cause)}`;
+  return new EngineError("INVALID_ARGUMENT", reason, { argument: "definition", reason }, { mayHaveApplied: true });
 }

@@ -230,6 +230,11 @@ export class GraphEncoder {
   }
 }
 
+/** Returns all the lines of one value, with instances as plain objects. Throws TypeError. */
+export function encodeGraph(value: unknown): string {
+  return [...new GraphEncoder({ flattens: true }).encodeValue(value)].join("");
+}
+
 function isJsonPrimitive(value: unknown): boolean {
   if (typeof value === "number") return Number.isFinite(value) && !Object.is(value, -0);
   return typeof value === "string" || typeof value === "boolean" || value === null;

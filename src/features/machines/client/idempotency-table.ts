@@ -4,9 +4,10 @@ import { invalidArgument } from "../../../errors.ts";
 import { bestEffort } from "../../../host/best-effort.ts";
 import { DAY_MS } from "../../../host/time/time-units.ts";
 import { decodeGraph } from "./graph-decoder.ts";
-import { GraphEncoder } from "./graph-encoder.ts";
+import { encodeGraph } from "./graph-encoder.ts";
 import type { ReplicaPosition } from "../format.ts";
 import { isObjectValue, parseValue, stringifyValue } from "./machine-values.ts";
+import { encodeRowLines } from "./row-lines.ts";
 
 /** Replicated. */
 const KEYS_MAX = 100_000;
@@ -14,7 +15,6 @@ const KEYS_MAX = 100_000;
 const CHARACTERS_MAX = 16 << 20;
 /** Errors weigh the same whatever their size, so this bounds their memory. */
 const THROWN_CHARACTERS_MAX = 4 << 10;
-const LINE_CHARACTERS = 16 << 10;
 
 /** `wasApplied` marks the error of a command that has succeeded, but whose result cannot be copied. */
 export type MachineOutcome = { readonly isError: boolean; readonly value: unknown; readonly wasApplied?: true };
@@ -108,10 +108,6 @@ export class IdempotencyTable {
   }
 }
 
-function encodeGraph(value: unknown): string {
-  return [...new GraphEncoder({ flattens: true }).encodeValue(value)].join("");
-}
-
 /** Returns undefined for a value that must be kept as an error, because it is not plain data or is too large. */
 function encodeThrown(value: unknown): string | undefined {
   const text = bestEffort(() => encodeGraph(value));
@@ -120,8 +116,5 @@ function encodeThrown(value: unknown): string | undefined {
 
 function* encodeLines(keep: number, rows: readonly Row[]): Generator<string, void> {
   yield `${JSON.stringify({ keep })}\n`;
-  for (let start = 0, end = 0; start < rows.length; start = end) {
-    for (let characters = 0; end < rows.length && characters < LINE_CHARACTERS;) characters += weigh(rows[end++]!);
-    yield `${JSON.stringify({ rows: rows.slice(start, end) })}\n`;
-  }
+  yield* encodeRowLines(rows, weigh, (part) => ({ rows: part }));
 }

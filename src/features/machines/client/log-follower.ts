@@ -7,22 +7,26 @@
 import type { Revision } from "../../../client/kv.ts";
 import { isOutage } from "../../../client/scope/feature-errors.ts";
 import { EngineError, incompatibleError, invalidArgument, messageOf } from "../../../errors.ts";
+import { bestEffort } from "../../../host/best-effort.ts";
 import { nextBackoff } from "../../../host/time/backoff.ts";
 import { MACHINE_BACKOFF_MS_MAX, MACHINE_BACKOFF_MS_MIN, MACHINE_HUNG_MS } from "../limits.ts";
 import { MACHINE_PROBATION_WAIT_MS, MACHINE_SLICE_MS } from "../limits.ts";
+import type { CommandOrigin } from "./command-context.ts";
 import type { CommandFeed } from "./command-feed.ts";
+import { NO_RESULT } from "./command-run.ts";
 import { rivalsOf } from "./electorate.ts";
 import type { MachineOutcome } from "./idempotency-table.ts";
 import { checkFormat, corruptMachineError, decodeLogEntry } from "../format.ts";
-import type { DecodedEntry, MachineLogEntry, ReplayRecord } from "../format.ts";
+import type { DecodedEntry, LoggedCommand, MachineLogEntry, ReplayRecord } from "../format.ts";
 import { entryOfKey, type EntryPosition, type StoredEntry } from "./machine-log.ts";
-import { MachineReplica } from "./machine-replica.ts";
+import { commandOfTimer, MachineReplica } from "./machine-replica.ts";
 import type { MachineRuntime } from "./machine-runtime.ts";
 import { readStoredMachine, type SnapshotContents } from "./machine-snapshots.ts";
 import type { Steps } from "./encodable-state.ts";
 import { CommandProbation } from "./command-probation.ts";
 import type { ProcessRegistry, RegisteredProcess } from "./process-registry.ts";
 import { decodeSnapshot } from "./snapshot-contents.ts";
+import type { TimerRow } from "./timer-table.ts";
 
 /** Reading the clock costs a tenth as much as a fast command. */
 const COMMANDS_PER_CLOCK_READ = 8;
@@ -51,7 +55,7 @@ export interface FollowerListener {
   /** Returns whether a batch is about to be sent, or has not been committed yet. */
   isSending(): boolean;
   /** `outcomes` is undefined if the entry had no effect, because it was made for another version. */
-  onOwnEntry(outcomes: readonly MachineOutcome[] | undefined, revision: Revision): void;
+  onOwnEntry(key: string, outcomes: readonly MachineOutcome[] | undefined, revision: Revision): void;
   onApplied(revision: Revision): void;
   /** Called when results may no longer have to wait for a verdict, although no entry has been applied. */
   onProbationEnd(): void;
@@ -157,6 +161,11 @@ export class LogFollower {
   /** Whether results must wait for a verdict, because another process may compute different ones. */
   get needsConfirmation(): boolean {
     return this.hasRivals || this.lastCheck?.hasRivals === true || this.#probation.isPending;
+  }
+
+  /** The last entry whose results may be returned. */
+  get settledRevision(): Revision {
+    return this.needsConfirmation || this.split !== undefined ? this.last.confirmed : Number.POSITIVE_INFINITY;
   }
 
   onRegistryChange(): void {
@@ -311,10 +320,13 @@ export class LogFollower {
     const { code, log, host, stopped, counts } = this.#runtime;
     const { revision, manifest, chunks, tail, entries } = await readStoredMachine(log, stopped.signal);
     const { version } = manifest;
-    const rules = code.versions.get(version) ?? code.versions.get(version + 1);
+    // Code with neither previous nor migrate may be a later release, which has dropped a migration that this state still needs.
+    const next = code.versions.get(version + 1);
+    const rules = code.versions.get(version) ?? (next?.migrate && next);
     if (version > code.newest.version) throw this.#newerVersionError(version);
     if (rules === undefined) throw new StuckError(this.#missingVersionError(version), manifest.revision + 1);
-    const snapshot = await this.#runtime.runSliced(decodeSnapshot(rules, manifest, chunks)).catch((error: unknown) => {
+    const decoding = decodeSnapshot(rules, manifest, chunks, log.clockOffsetMs());
+    const snapshot = await this.#runtime.runSliced(decoding).catch((error: unknown) => {
       const message = `machine ${code.name} cannot decode its snapshot (${messageOf(error)}); a new codec needs a new version`;
       throw incompatibleError(`${message}, whose previous has the old one`, "machine codec", `version ${version}`, "another");
     });
@@ -400,13 +412,14 @@ export class LogFollower {
       if (entry.format === undefined) outcomes = yield* this.#applyCommands(replica, entry, { key, revision }, isOwn);
       else if (entry.format > position.format) yield* this.#applyFormat(replica, entry.format, revision);
     }
+    if (entry.kind === "relay") replica.effects.onRelayed(entry.effect, entry.throughId);
     const hasMigrated = entry.kind === "upgrade" && (yield* this.#applyUpgrade(replica, entry, revision));
     position.revision = revision;
     position.entries++;
     position.logBytes += bytes + ENTRY_OVERHEAD_BYTES;
     this.isMidEntry = false;
     // The batch may have timed out while it was being applied.
-    if (isOwn && this.#listener.awaitsEntry(key)) this.#listener.onOwnEntry(outcomes, revision);
+    if (isOwn && this.#listener.awaitsEntry(key)) this.#listener.onOwnEntry(key, outcomes, revision);
     if (entry.kind === "verdict") this.#applyVerdict(replica, entry);
     if (hasMigrated && replica === this.replica) {
       this.#feed.reset("migrated", revision);
@@ -426,12 +439,13 @@ export class LogFollower {
     const { commands, version } = entry;
     const { position, rules, idempotencyKeys } = replica;
     if (rules === undefined) throw new StuckError(this.#missingVersionError(version), revision);
-    const { counts, log } = this.#runtime;
+    const { log } = this.#runtime;
     const isLive = replica === this.replica;
     const outcomes: MachineOutcome[] = [];
     const correctedMs = replica.startEntry(entry);
     if (correctedMs > 0 && isLive) this.#runtime.warn(`set sentAt back by ${correctedMs} ms, because a clock was corrected`);
     log.onSteadyTime(position.clockMs);
+    replica.timers.clockOffsetMs = log.clockOffsetMs(position.atMs);
     const origin = { key, revision, atMs: position.atMs };
     const mayHang = revision > this.#appliedElsewhere && position.format > 1 && log.clusterNow() - entry.atMs > MACHINE_HUNG_MS;
     this.last.commands = revision;
@@ -444,13 +458,10 @@ export class LogFollower {
       const extras = command[2];
       let outcome = extras?.key === undefined ? undefined : idempotencyKeys.find(extras.key, extras.fingerprint!);
       if (outcome === undefined && !rules.commands.has(command[0])) outcome = this.#skipUnknown(replica, command[0], revision);
-      if (outcome === undefined) {
-        const publish = isLive ? this.#feed.prepare(command, origin) : undefined;
-        outcome = replica.apply(command, origin, index, isOwn || publish !== undefined);
-        if (!outcome.isError) publish?.(outcome.value);
-        else if (isLive && outcome.wasApplied === true) this.#feed.reset("uncopyable", revision);
-        if (isLive) counts[outcome.isError && outcome.wasApplied !== true ? "failures" : "commands"]++;
-      }
+      outcome ??=
+        extras?.timer === undefined
+          ? this.#runCommand(replica, command, origin, index, isOwn)
+          : this.#fireTimer(replica, replica.takeTimer(extras.timer, extras.id), origin, index, isOwn);
       if (isOwn) outcomes.push(outcome);
     }
     if (isOwn && (idempotencyKeys.evictedAgeMs ?? Number.POSITIVE_INFINITY) < IDEMPOTENCY_WARNING_MS)
@@ -460,6 +471,41 @@ export class LogFollower {
     if (isLive && position.format > 1) this.#probation.onCommands(commands, revision);
     this.commandMs = (this.applyMs - startMs) / Math.max(1, commands.length);
     return outcomes;
+  }
+
+  #runCommand(
+    replica: MachineReplica,
+    command: LoggedCommand,
+    origin: CommandOrigin,
+    index: number,
+    isOwn: boolean,
+  ): MachineOutcome {
+    if (replica !== this.replica) return replica.apply(command, origin, index, isOwn);
+    const publish = this.#feed.prepare(command, origin);
+    const outcome = replica.apply(command, origin, index, isOwn || publish !== undefined);
+    if (!outcome.isError) publish?.(outcome.value);
+    else if (outcome.wasApplied === true) this.#feed.reset("uncopyable", origin.revision);
+    this.#runtime.counts[outcome.isError && outcome.wasApplied !== true ? "failures" : "commands"]++;
+    return outcome;
+  }
+
+  /** Nobody waits for a timer's command, so the process that has sent it reports what it throws. */
+  #fireTimer(
+    replica: MachineReplica,
+    timer: TimerRow | undefined,
+    origin: CommandOrigin,
+    index: number,
+    isOwn: boolean,
+  ): MachineOutcome {
+    if (timer === undefined) return NO_RESULT;
+    const { isError, value: cause, wasApplied } = this.#runCommand(replica, commandOfTimer(timer), origin, index, false);
+    if (replica.postponeIfBacklogged(timer, origin)) return NO_RESULT;
+    if (replica === this.replica) this.#runtime.counts.timers++;
+    if (isOwn && isError && wasApplied !== true) {
+      const reason = bestEffort(() => messageOf(cause));
+      this.#runtime.report(new Error(`the timer ${timer[0]} has fired, but its command ${timer[3]} threw: ${reason}`, { cause }));
+    }
+    return NO_RESULT;
   }
 
   /** A process that hangs can report nothing, so it names the command for the doctor beforehand. Never rejects. */
@@ -580,7 +626,7 @@ export class LogFollower {
      * explains what to deploy.
      */
     const message =
-      `machine ${name} still needs the rules of version ${version}, for a process that runs it or for commands in its log. ` +
+      `machine ${name} still needs the rules of version ${version}, for a process that runs it or for its stored state. ` +
       `Pass that definition as previous of version ${version + 1}`;
     const oldest = newest.version - versions.size + 1;
     return incompatibleError(message, "machine version", String(version), `${oldest} to ${newest.version}`);

@@ -4,19 +4,18 @@
  *   execute() -> command-queue -> machine-log -> the store -> log-follower -> machine-replica <- query()
  *
  * Beside them, the process-registry knows who else has the machine open, and the checkpointer compares digests, stores
- * snapshots and changes versions.
+ * snapshots and changes versions. The timer-dispatcher and the effect-relay act on what commands have left in the replica, and
+ * the call-responder serves the callers that have none.
  */
-import { timeoutClock } from "../../../host/time/clock.ts";
 import type { CloseOptions } from "../../../client/background-work.ts";
 import { waitForCluster } from "../../../client/cluster/cluster-wait.ts";
-import type { Revision } from "../../../client/kv.ts";
+import type { CallOptions, Revision } from "../../../client/kv.ts";
 import { closedError, rejectIfEtcd } from "../../../client/scope/feature-errors.ts";
 import { usageSourcesOf, type Scope, type UsageSample } from "../../../client/scope/scope.ts";
 import {
   CALL_OPTIONS,
   checkCallback,
   checkChoice,
-  checkNumber,
   checkOptions,
   checkSignal,
   checkSubscribeOptions,
@@ -25,33 +24,36 @@ import {
   type CallbackLast,
 } from "../../../client/validation.ts";
 import { INDEXED_KEY_BYTES_MAX } from "../../../core/feature-keys.ts";
-import { EngineError, invalidArgument, messageOf, overLimitError } from "../../../errors.ts";
+import { EngineError, invalidArgument, messageOf } from "../../../errors.ts";
 import { Cancellation, onAbort } from "../../../host/async/cancellation.ts";
-import { RETRY_AFTER_QUEUE_MS } from "../../../host/limits.ts";
-import type { ExecuteOptions, Machine, MachineDefinition, MachineOptions, MachineQueryOptions } from "../api.ts";
-import { MACHINE_WAITERS_MAX } from "../limits.ts";
+import type { QueueWorker } from "../../queues/api.ts";
+import type { EffectHandler, EffectWorkOptions, ExecuteOptions, Machine, MachineDefinition } from "../api.ts";
+import type { MachineOptions, MachineQueryOptions } from "../api.ts";
+import { CallResponder } from "./call-responder.ts";
 import { Checkpointer } from "./checkpointer.ts";
+import { unknownNameError } from "./command-context.ts";
+import { CommandEncoder } from "./command-encoder.ts";
 import { CommandFeed } from "./command-feed.ts";
 import { CommandQueue } from "./command-queue.ts";
+import { EffectQueues } from "./effect-queues.ts";
+import { EffectRelay } from "./effect-relay.ts";
+import type { MachineOutcome } from "./idempotency-table.ts";
 import { LogFollower } from "./log-follower.ts";
-import {
-  corruptMachineError,
-  MACHINE_FORMAT,
-  MACHINE_FORMAT_LEVEL,
-  machineNotFoundError,
-  type MachineFormat,
-} from "../format.ts";
+import { corruptMachineError, MACHINE_FORMAT, MACHINE_FORMAT_LEVEL, type MachineFormat } from "../format.ts";
+import { confirmUpgrade } from "./machine-processes.ts";
+import { MachineQueries } from "./machine-queries.ts";
+import type { MachineReplica } from "./machine-replica.ts";
 import { resolveMachineCode, type MachineRules } from "./machine-rules.ts";
 import { MachineRuntime } from "./machine-runtime.ts";
 import { writeMachineSnapshot } from "./machine-snapshots.ts";
 import { recreateError } from "./machine-waits.ts";
 import { ProcessRegistry } from "./process-registry.ts";
-import { QueryGuard } from "./query-guard.ts";
 import { encodeInitialState } from "./snapshot-contents.ts";
+import { TimerDispatcher } from "./timer-dispatcher.ts";
 
-const KNOWN_OPEN: ReadonlySet<string> = new Set([...CALL_OPTIONS, "onError", "ifDiverged"]);
-const KNOWN_QUERY: ReadonlySet<string> = new Set([...CALL_OPTIONS, "consistency", "minRevision", "maxStalenessMs"]);
-const WITHOUT_TIMEOUT = { timeoutMs: Number.POSITIVE_INFINITY };
+export { RemoteMachineHandle } from "./remote-machine.ts";
+
+const KNOWN_OPEN: ReadonlySet<string> = new Set([...CALL_OPTIONS, "onError", "ifDiverged", "upgrade", "effectPolicy"]);
 /** A process that opens and cannot serve waits this long, beyond the TTL of their leases, for others to help or to leave. */
 const HELP_TIMEOUT_MS = 5_000;
 /** How long close() waits for a batch in flight, in case the cluster has lost its quorum. */
@@ -62,6 +64,7 @@ export async function openMachine(scope: Scope, definition: MachineDefinition, o
   checkSignal(options.signal);
   checkTimeout(options.timeoutMs);
   checkChoice(options.ifDiverged, "ifDiverged", ["reject", "accept"]);
+  checkChoice(options.upgrade, "upgrade", ["automatic", "manual"]);
   if (options.onError !== undefined) checkCallback(options.onError, "onError");
   rejectIfEtcd(scope.host, "machine", "state machines do not work against etcd");
   const runtime = new MachineRuntime(scope, resolveMachineCode(definition), options.onError);
@@ -70,7 +73,7 @@ export async function openMachine(scope: Scope, definition: MachineDefinition, o
       "name",
       `is too long: with its namespace, the keys of a machine must fit in ${INDEXED_KEY_BYTES_MAX} bytes`,
     );
-  const handle = new MachineHandle(scope, runtime);
+  const handle = new MachineHandle(scope, runtime, options);
   await scope.host.processRef.retainUntil(handle.open(options));
   return handle as unknown as Machine;
 }
@@ -83,7 +86,12 @@ class MachineHandle {
   readonly #checkpointer: Checkpointer;
   readonly #queue: CommandQueue;
   readonly #feed = new CommandFeed();
-  readonly #guard = new QueryGuard();
+  readonly #queries: MachineQueries;
+  readonly #timers: TimerDispatcher;
+  readonly #effectNames: ReadonlySet<string>;
+  readonly #effectQueues: EffectQueues;
+  readonly #relay: EffectRelay;
+  readonly #responder: CallResponder;
   /** Rejects all calls. When the handle is closed, the background work goes on until the last snapshot is stored. */
   readonly #ended = new Cancellation();
   /** The rules that were last in effect, and the position that was last served. They outlast a reload. */
@@ -93,30 +101,29 @@ class MachineHandle {
   #isOpen = false;
   #closing: Promise<void> | undefined;
 
-  constructor(scope: Scope, runtime: MachineRuntime) {
+  constructor(scope: Scope, runtime: MachineRuntime, { upgrade, effectPolicy }: MachineOptions) {
+    const { code, host, log } = runtime;
+    const encoder = new CommandEncoder(code, log.keys.maxValueBytes(host.maxRequestBytes));
+    const serving = (): MachineReplica | undefined => (this.#problem === undefined ? this.#follower.serving : undefined);
+    const format = (): MachineFormat => this.#currentFormat;
     this.#scope = scope;
     this.#runtime = runtime;
-    this.#rules = runtime.code.newest;
-    this.#registry = new ProcessRegistry(runtime);
-    this.#queue = new CommandQueue(runtime, {
+    this.#rules = code.newest;
+    this.#effectNames = new Set(code.versions.values().flatMap(({ effects }) => effects));
+    this.#effectQueues = new EffectQueues(runtime.namespace, this.#effectNames, effectPolicy);
+    this.#registry = new ProcessRegistry(runtime, upgrade === "manual" ? upgrade : undefined);
+    this.#queue = new CommandQueue(runtime, encoder, {
       sender: () => (this.#checkpointer.holdsCommands ? undefined : this.#follower.serving),
       rules: () => this.#rules,
       commandMs: () => this.#follower.commandMs,
-      format: () => this.#currentFormat,
+      format,
     });
     this.#follower = new LogFollower(runtime, this.#registry, this.#feed, {
       takeDecoded: (key) => this.#queue.takeDecoded(key),
-      awaitsEntry: (key) => this.#queue.awaitsEntry(key),
+      awaitsEntry: (key) => this.#queue.awaitsEntry(key) || this.#responder.awaitsEntry(key),
       isSending: () => this.#queue.isSending,
-      onOwnEntry: (outcomes, revision) =>
-        outcomes !== undefined && this.#follower.needsConfirmation
-          ? this.#queue.hold(outcomes, revision)
-          : this.#queue.onApplied(outcomes),
-      onApplied: (revision) => {
-        this.#revision = Math.max(this.#revision, revision);
-        this.#releaseResults();
-        this.#checkpointer.onApplied();
-      },
+      onOwnEntry: (key, outcomes, revision) => this.#onOwnEntry(key, outcomes, revision),
+      onApplied: (revision) => this.#onApplied(revision),
       onProbationEnd: () => {
         this.#releaseResults();
         runtime.waits.notify();
@@ -124,9 +131,16 @@ class MachineHandle {
       onStatus: () => this.#onStatus(),
     });
     this.#checkpointer = new Checkpointer(runtime, this.#registry, this.#follower, () => this.#resumeQueue());
+    this.#queries = new MachineQueries(runtime, this.#follower, { ended: this.#ended, problem: () => this.#problem, format });
+    this.#timers = new TimerDispatcher(runtime, this.#registry, this.#queue, serving);
+    this.#relay = new EffectRelay(runtime, this.#registry, this.#effectQueues, {
+      serving,
+      settledRevision: () => this.#follower.settledRevision,
+    });
+    this.#responder = new CallResponder(runtime, this.#follower, this.#queries, encoder);
     this.#registry.onChange = () => {
       this.#follower.onRegistryChange();
-      this.#checkpointer.notify();
+      this.#notifyBackground();
     };
     this.#ended.onCancel(() => {
       this.#queue.failAll(this.#ended.reason!);
@@ -169,6 +183,7 @@ class MachineHandle {
         () => registry.manifest !== undefined && ((registry.hasPublished && registry.isRegistered) || registry.isRejected),
       );
       follower.acceptsDivergence = ifDiverged === "accept";
+      if (!registry.isRejected) this.#responder.start();
       follower.start();
       this.#checkpointer.start();
       const isReady = (): boolean => follower.serving !== undefined && !this.#checkpointer.isUpgrading;
@@ -186,6 +201,8 @@ class MachineHandle {
       for (const undo of undos) undo();
     }
     this.#isOpen = true;
+    this.#timers.start();
+    void this.#queries.confirmRegularly();
     const sources = usageSourcesOf(host);
     const sample = (): UsageSample => this.#sample();
     sources.add(sample);
@@ -219,32 +236,51 @@ class MachineHandle {
       ...this.#runtime.counts,
       open: 1,
       serving: Number(this.#follower.serving !== undefined && this.#problem === undefined),
+      pendingTimers: this.#follower.replica?.timers.size ?? 0,
+      pendingEffects: this.#follower.replica?.effects.size ?? 0,
     };
     return { kind: "machine", name: this.#scope.namespace + this.name, values };
+  }
+
+  #onOwnEntry(key: string, outcomes: readonly MachineOutcome[] | undefined, revision: Revision): void {
+    if (!this.#queue.awaitsEntry(key)) this.#responder.onApplied(key, outcomes);
+    else if (outcomes !== undefined && this.#follower.needsConfirmation) this.#queue.hold(outcomes, revision);
+    else this.#queue.onApplied(outcomes);
+  }
+
+  #onApplied(revision: Revision): void {
+    const { serving } = this.#follower;
+    this.#revision = Math.max(this.#revision, revision);
+    this.#releaseResults();
+    this.#checkpointer.onApplied();
+    if (serving !== undefined) this.#timers.onApplied(serving);
   }
 
   #onStatus(): void {
     const { serving } = this.#follower;
     if (this.#problem !== undefined) this.#queue.failAll(this.#problem);
-    if (serving === undefined) this.#queue.dropHeld();
-    else {
+    if (serving === undefined) {
+      this.#queue.dropHeld();
+      this.#responder.dropOutcomes();
+    } else {
       this.#format = serving.position.format;
       this.#rules = serving.rules!;
       this.#revision = serving.position.revision;
     }
     this.#resumeQueue();
     this.#checkpointer.onApplied();
+    this.#notifyBackground();
+  }
+
+  #notifyBackground(): void {
     this.#checkpointer.notify();
+    this.#timers.notify();
+    this.#relay.notify();
   }
 
   #releaseResults(): void {
-    this.#queue.onConfirmed(this.#settledRevision);
-  }
-
-  /** The last entry whose results may be returned. */
-  get #settledRevision(): Revision {
-    const { needsConfirmation, split, last } = this.#follower;
-    return needsConfirmation || split !== undefined ? last.confirmed : Number.POSITIVE_INFINITY;
+    this.#queue.onConfirmed(this.#follower.settledRevision);
+    this.#relay.notify();
   }
 
   #resumeQueue(): void {
@@ -265,12 +301,13 @@ class MachineHandle {
     return (this.#format = this.#follower.replica?.position.format ?? this.#format);
   }
 
+  /** Why calls are rejected, if they are. */
   get #problem(): EngineError | undefined {
-    return this.#follower.problem ?? this.#follower.split?.error;
+    return this.#ended.reason ?? this.#follower.problem ?? this.#follower.split?.error;
   }
 
   #throwUnlessUsable(): void {
-    const problem = this.#ended.reason ?? this.#problem;
+    const problem = this.#problem;
     if (problem !== undefined) throw recreateError(problem)(false);
   }
 
@@ -283,78 +320,31 @@ class MachineHandle {
     }
   }
 
-  async query<T>(...rest: CallbackLast<MachineQueryOptions, (state: object) => T>): Promise<T> {
+  query<T>(...rest: CallbackLast<MachineQueryOptions, (state: object) => T>): Promise<T> {
     const [options, read] = withOptions(rest);
-    checkOptions(options, KNOWN_QUERY, "options");
-    checkCallback(read, "read");
+    return this.#queries.query(options, read);
+  }
+
+  watchQuery<T>(...rest: CallbackLast<Pick<CallOptions, "signal">, (state: object) => T>): AsyncIterable<unknown> {
+    const [options, read] = withOptions(rest);
+    return this.#queries.watch(read, checkSubscribeOptions(options));
+  }
+
+  stalenessMs(): number {
+    return this.#queries.stalenessMs();
+  }
+
+  work(effect: string, ...rest: CallbackLast<EffectWorkOptions, EffectHandler>): QueueWorker {
+    if (!this.#effectNames.has(effect)) throw unknownNameError("effect", this.#effectNames, effect);
+    if (this.#closing !== undefined) throw closedError(`machine ${this.name}`);
+    return this.#effectQueues.work(effect, ...withOptions(rest));
+  }
+
+  async upgrade(options: CallOptions = {}): Promise<number> {
     this.#throwUnlessUsable();
-    const follower = this.#follower;
-    const isLocal = this.#isLocalQuery(options);
-    // The end of an entry depends on nothing but this thread, so it needs no timeout.
-    while (isLocal && follower.isMidEntry) await this.#waitToQuery(() => !follower.isMidEntry, WITHOUT_TIMEOUT, 0);
-    if (isLocal && follower.serving !== undefined && !follower.needsConfirmation)
-      return this.#guard.run(read, follower.serving.queryTarget);
-    const { host } = this.#runtime;
-    const startedAt = timeoutClock(host.clock, options.timeoutMs).now();
-    let format = this.#currentFormat;
-    let revision = isLocal ? 0 : await this.#readLastRevision(format, options);
-    const isCurrent = (): boolean => (follower.serving?.position.revision ?? -1) >= revision && !follower.isMidEntry;
-    for (;;) {
-      while (!isCurrent()) await this.#waitToQuery(isCurrent, options, startedAt);
-      this.#throwUnlessUsable();
-      const replica = follower.serving!;
-      // The head of format 1 knows nothing of the entries after a new format.
-      if (!isLocal && replica.position.format > format) {
-        format = replica.position.format;
-        revision = await this.#readLastRevision(format, options);
-        continue;
-      }
-      const run = (): T => this.#guard.run(read, replica.queryTarget);
-      const { commands } = follower.last;
-      if (commands <= this.#settledRevision) return run();
-      const result = Promise.try(run);
-      result.catch(() => {}); // It is returned below, unless the replica is discarded.
-      const isDecided = (): boolean => follower.serving !== replica || commands <= this.#settledRevision;
-      while (!isDecided()) await this.#waitToQuery(isDecided, options, startedAt);
-      if (follower.serving === replica) return await result;
-    }
-  }
-
-  /** Also ends if the handle becomes unusable, and rejects at the next call. */
-  #waitToQuery(isMet: () => boolean, { signal, timeoutMs }: MachineQueryOptions, startedAt: number): Promise<void> {
-    const { host, waits } = this.#runtime;
-    this.#throwUnlessUsable();
-    if (waits.conditionCount >= MACHINE_WAITERS_MAX) {
-      const message = `too many queries are waiting for machine ${this.name} (limit ${MACHINE_WAITERS_MAX})`;
-      throw overLimitError(message, "machineQueries", MACHINE_WAITERS_MAX, RETRY_AFTER_QUEUE_MS);
-    }
-    const clock = timeoutClock(host.clock, timeoutMs);
-    const wait = { signal, spentMs: clock.now() - startedAt, isSuspendable: clock.isSuspendable === true };
-    return waits.until(
-      () => isMet() || this.#ended.isCancelled() || this.#problem !== undefined,
-      timeoutMs ?? host.timeoutMs,
-      wait,
-    );
-  }
-
-  /** Returns whether the replica satisfies the options as it is. Those that need validation take the long way. */
-  #isLocalQuery({ consistency, minRevision, maxStalenessMs, signal, timeoutMs }: MachineQueryOptions): boolean {
-    if (consistency !== "eventual" || this.#runtime.host.cheapestConsistency === undefined) return false;
-    return minRevision === undefined && maxStalenessMs === undefined && signal === undefined && timeoutMs === undefined;
-  }
-
-  /** Returns the revision of the last entry, as recent as the options require. */
-  async #readLastRevision(format: MachineFormat, options: MachineQueryOptions): Promise<Revision> {
-    const { log } = this.#runtime;
-    const { minRevision, signal, timeoutMs } = options;
-    checkNumber(minRevision, "minRevision", { min: 0 });
-    // A machine's revisions are not those of the store, which therefore cannot wait for one.
-    const head = await log.readHead(format, minRevision === undefined ? options : { ...options, minRevision: undefined });
-    if (head.createdAt === log.createdAt && head.lastRevision >= (minRevision ?? 0)) return head.lastRevision;
-    // A stale read may also precede the machine's creation.
-    const { createdAt, lastRevision } = await log.readLatestHead(format, { signal, timeoutMs });
-    if (createdAt !== log.createdAt) throw machineNotFoundError(this.name);
-    return lastRevision;
+    const version = await confirmUpgrade(this.#scope, this.#runtime.log.keys, options);
+    await this.#runtime.waits.until(() => this.version >= version || this.#problem !== undefined);
+    return version;
   }
 
   watchCommands(options: { readonly signal?: AbortSignal | undefined } = {}): AsyncIterable<unknown> {
@@ -364,8 +354,14 @@ class MachineHandle {
   /** The client passes a signal, which aborts when its time to close is up. */
   close({ signal }: CloseOptions = {}): Promise<void> {
     const undo = onAbort(signal, () => this.#stop());
-    this.#ended.cancel(() => closedError(`machine ${this.name}`));
-    this.#closing ??= Promise.resolve().then(() => this.#close());
+    const end = (): void => this.#ended.cancel(() => closedError(`machine ${this.name}`));
+    // A handler of effects may still have to execute a command.
+    const workers = this.#effectQueues.closeWorkers({ signal });
+    if (workers === undefined) end();
+    this.#closing ??= Promise.resolve(workers).then(() => {
+      end();
+      return this.#close();
+    });
     return this.#closing.finally(undo);
   }
 

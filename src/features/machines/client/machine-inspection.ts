@@ -1,4 +1,5 @@
-/** Implements inspect.listMachines() and admin.deleteMachine(). Neither needs a machine's code. */
+/** Implements inspect.listMachines(), admin.upgradeMachine() and admin.deleteMachine(). None needs a machine's code. */
+import type { Client } from "../../../client/client.ts";
 import type { InspectionPage } from "../../../client/inspection.ts";
 import type { CallOptions } from "../../../client/kv.ts";
 import { INSPECT_CONCURRENT_READS } from "../../../client/limits.ts";
@@ -12,6 +13,7 @@ import type { MachineInfo } from "../api.ts";
 import { LOG_HEAD } from "../commands/log-queries.ts";
 import { MACHINE_FORMAT_LEVEL, MachineKeys, machineNotFoundError, parseManifest, parseProcessRecord } from "../format.ts";
 import { lookUpLog } from "./machine-log.ts";
+import { confirmUpgrade } from "./machine-processes.ts";
 
 const MARKER = RESERVED_SEGMENT + MACHINES_DIRECTORY;
 /** More than a machine has under its prefix. */
@@ -54,7 +56,8 @@ async function describeMachine(
   const { items }: ListingResult<ListedChild> = await lister.list(span, query, read);
   const storedBytes = items.reduce((sum, { bytes = 0 }) => sum + bytes, 0);
   const { version, stateBytes, entries } = manifest;
-  const info = { name, namespace, version, stateBytes, processes };
+  const awaitsUpgrade = records.some(({ upgrade }) => upgrade === "manual") && records.some((each) => each.version > version);
+  const info = { name, namespace, version, stateBytes, processes, awaitsUpgrade };
   if (manifest.format === 1)
     return [{ ...info, revision: head.modRevision, tailEntries: head.version - 1 - entries, storedBytes }];
   const lookup = { kind: "machineHead", countAfter: manifest.revision } as const;
@@ -68,12 +71,23 @@ async function describeMachine(
   return [{ ...info, revision: log.lastRevision, tailEntries: log.entries, storedBytes: storedBytes + log.bytes }];
 }
 
+export async function upgradeMachine({ scope }: Lister, name: string, options: CallOptions = {}): Promise<number> {
+  checkSegment(name);
+  return await confirmUpgrade(scope, new MachineKeys(scope.namespace, name), options);
+}
+
 export async function deleteMachine(lister: Lister, name: string, options: CallOptions = {}): Promise<void> {
   checkSegment(name);
   checkOptions(options, CALL_OPTIONS, "options");
   const { client, internalCalls, host } = lister.scope;
-  const { prefix } = new MachineKeys("", name);
-  const { deleted } = await client.delete({ prefix }, options);
+  const { prefix, relays } = new MachineKeys("", name);
+  const { results } = await client.txn(
+    { success: [{ range: { prefix: relays }, keysOnly: true }, { delete: { prefix } }] },
+    options,
+  );
+  const [{ kvs: effects }, { deleted }] = results as Required<typeof results> & { length: 2 };
+  const queues = (client as Client).namespace(prefix);
+  for (const { key } of effects) await queues.queue(key.slice(relays.length)).destroy(options);
   // The log of a machine without keys expires at once.
   if (host.featureLevel() >= MACHINE_FORMAT_LEVEL) {
     const command = { kind: "trimLog", snapshotRevision: 0, appliedRevision: 0 } as const;

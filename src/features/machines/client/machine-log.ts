@@ -6,6 +6,7 @@
  * the commands that are still in flight from becoming keys after it.
  */
 import { READ_OPTIONS } from "../../../client/calls/client-context.ts";
+import type { Fence } from "../../../client/fence.ts";
 import { malformedLookupError, type InternalCalls, type LookupOptions } from "../../../client/internal-calls.ts";
 import type { CallOptions, KeyValue, ReadOptions, Revision } from "../../../client/kv.ts";
 import type { Primitives } from "../../../client/primitives.ts";
@@ -22,7 +23,7 @@ import { LOG_HEAD, LOG_PAGE, type LogHead, type LogLookup } from "../commands/lo
 import { APPEND_RESULT } from "../commands/machine-log-command.ts";
 import { MACHINE_TIME_REFRESH_MS } from "../limits.ts";
 import { encodeLogEntry, machineNotFoundError, packValue, sortableNumber } from "../format.ts";
-import type { MachineFormat, MachineKeys, MachineLogEntry } from "../format.ts";
+import type { CommandsEntry, MachineFormat, MachineKeys, MachineLogEntry } from "../format.ts";
 import { LOG_FIELDS, TAG_LOG } from "../state/log-records.ts";
 
 /** The local clock is used as long as it is this close to the timestamps of the cluster. */
@@ -48,6 +49,8 @@ export interface AppendOptions extends CallOptions {
   readonly lastRevision?: Revision | undefined;
   readonly compare?: readonly Comparison[];
   readonly also?: readonly Op[];
+  /** False for a writer whose entries have another's time, and which therefore need not follow the cluster's clock. */
+  readonly keepsTime?: boolean;
 }
 
 /** Both are 0 if there is no machine, or if a stale read finds none. */
@@ -125,6 +128,10 @@ export class MachineLog {
     return revision;
   }
 
+  async holds(fence: Fence, { signal, timeoutMs }: CallOptions): Promise<boolean> {
+    return (await this.client.txn({ compare: fence.toComparisons() }, { signal, timeoutMs })).succeeded;
+  }
+
   /** Resolves with undefined if a comparison fails, the format has been raised, or the machine has been deleted. */
   async append(key: string, entry: MachineLogEntry | Uint8Array, options: AppendOptions): Promise<EntryPosition | undefined> {
     const { format, lastRevision, signal, timeoutMs } = options;
@@ -132,7 +139,7 @@ export class MachineLog {
     const value = packValue("kind" in entry ? encodeLogEntry(entry) : entry);
     const [compare, success] = [[this.exists, ...(options.compare ?? [])], [...(options.also ?? [])]];
     const sentAt = this.elapsedNow();
-    const needsTime = sentAt >= this.#timeRefreshedAt + MACHINE_TIME_REFRESH_MS;
+    const needsTime = options.keepsTime !== false && sentAt >= this.#timeRefreshedAt + MACHINE_TIME_REFRESH_MS;
     if (format === 1) {
       const raisedFormat = "format" in entry ? entry.format : undefined;
       compare.push({ key: head, value: "", ...(lastRevision === undefined ? {} : { modRevision: lastRevision }) });
@@ -247,6 +254,20 @@ export class MachineLog {
   elapsedNow(): number {
     const { clock } = this.#host;
     return clock.elapsedNow?.() ?? clock.now();
+  }
+
+  /** Returns the times of a new entry with commands. */
+  timesOf(format: MachineFormat): Pick<CommandsEntry, "atMs" | "clockMs"> {
+    return { atMs: this.clusterNow(), clockMs: format === 1 ? undefined : this.steadyNow() };
+  }
+
+  /**
+   * Returns elapsedNow() minus the cluster's time. For an entry that has just been sent at `atMs`, a delay counts from now
+   * instead, so that it is not cut short if the sender's clock is behind this process's.
+   */
+  clockOffsetMs(atMs: number = Number.POSITIVE_INFINITY): number {
+    const ageMs = this.clusterNow() - atMs;
+    return (ageMs > 0 && ageMs <= 3 * CLOCK_TOLERANCE_MS ? ageMs : 0) - this.#timeOffsetMs;
   }
 
   clusterNow(): number {

@@ -6,38 +6,50 @@ import { createHash } from "../../../host/node-builtins.ts";
 import { awaitClockTick } from "../../../host/time/clock.ts";
 import { SMALL_STATE_BYTES_MAX } from "../limits.ts";
 import type { ChangeMark } from "./change-log.ts";
-import { LoggedContext, type CommandOrigin } from "./command-context.ts";
+import { LoggedContext, type CommandOrigin, type ContextHost } from "./command-context.ts";
 import { describeRun, hashRun, startCommand, type CommandRun } from "./command-run.ts";
 import { DeterminismChecker, findForbiddenCall, nondeterminismError } from "./determinism-checker.ts";
+import type { EffectOutbox } from "./effect-outbox.ts";
 import { FORMAT_1_CODEC } from "./format-1-codec.ts";
 import type { IdempotencyTable, MachineOutcome } from "./idempotency-table.ts";
 import type { CommandsEntry, LoggedCommand, MachineFormat, ReplicaPosition, SnapshotManifest } from "../format.ts";
 import type { MachineCode, MachineRules } from "./machine-rules.ts";
 import type { SnapshotContents } from "./machine-snapshots.ts";
 import { machineCodecOf, encodeWith, hashInSteps, isTrackedBy, EncodableState, runSteps, type Steps } from "./encodable-state.ts";
-import { copyValue, isObjectValue, parseValue } from "./machine-values.ts";
+import { copyValue, decodeData, isJsonData, isObjectValue, parseValue } from "./machine-values.ts";
 import type { QueryTarget } from "./query-guard.ts";
 import type { StateJournal } from "./state-journal.ts";
+import type { TimerRow, TimerTable } from "./timer-table.ts";
 import { hashPrimitive, mixHash } from "./write-hash.ts";
 
 /** A later command whose time is this much earlier shows that a clock has been corrected. Replicated. */
 const CLOCK_CORRECTION_MS = 10_000;
 /** The changes since the snapshot are kept up to half its size, but at least up to this. */
 const CHANGE_LOG_BYTES_MIN = 1 << 20;
+/** A timer whose command has met a full outbox fires again after this long. Replicated. */
+const BACKLOGGED_TIMER_DELAY_MS = 1_000;
 
 export interface LoadedSnapshot {
   readonly manifest: SnapshotManifest;
   readonly state: EncodableState;
   readonly idempotencyKeys: IdempotencyTable;
+  readonly timers: TimerTable;
+  readonly effects: EffectOutbox;
 }
 
 export function inputOf([, input, extras]: LoggedCommand): unknown {
   return extras?.encoded === undefined ? input : parseValue(extras.encoded);
 }
 
-export class MachineReplica {
+export function commandOfTimer([, , , command, input]: TimerRow): LoggedCommand {
+  return isJsonData(input) ? [command, decodeData(input)] : [command, null, { encoded: input.slice(1) }];
+}
+
+export class MachineReplica implements ContextHost {
   readonly position: ReplicaPosition;
   readonly idempotencyKeys: IdempotencyTable;
+  readonly timers: TimerTable;
+  readonly effects: EffectOutbox;
   readonly #code: MachineCode;
   readonly #checker: DeterminismChecker;
   #state: EncodableState;
@@ -49,19 +61,32 @@ export class MachineReplica {
   #migrated: EncodableState | undefined;
   #journal: StateJournal | undefined;
   /** The positions of the stored snapshot, and of those that may follow it, by revision. */
-  readonly #marks = new Map<number, { readonly changes: ChangeMark; readonly keys: number }>();
+  readonly #marks = new Map<number, { readonly changes: ChangeMark; readonly keys: number; readonly timers: number }>();
+  /** Whether the last command has failed only because an outbox is full. */
+  #wasBacklogged = false;
 
   /** `rules` must have the snapshot's version or the next one. */
   constructor(code: MachineCode, rules: MachineRules, snapshot: LoadedSnapshot, checksEveryCommand: boolean) {
-    const { format, revision, version, entries, logBytes, atMs, clockMs, writesHash, calls } = snapshot.manifest;
-    this.position = { format, revision, version, entries, logBytes, atMs, clockMs, writesHash };
+    const { format, revision, version, entries, logBytes, atMs, clockMs, writesHash, tokens, calls } = snapshot.manifest;
+    this.position = { format, revision, version, entries, logBytes, atMs, clockMs, writesHash, tokens };
     this.idempotencyKeys = snapshot.idempotencyKeys;
+    this.timers = snapshot.timers;
+    this.effects = snapshot.effects;
     this.#code = code;
     this.#checker = new DeterminismChecker(calls, checksEveryCommand);
     this.#rules = rules;
     this.#state = snapshot.state;
     this.mark();
     this.onStored(snapshot.manifest);
+  }
+
+  get name(): string {
+    return this.#code.name;
+  }
+
+  /** The state of the version in effect. */
+  get root(): object {
+    return this.#state.root;
   }
 
   /** Those of the version in effect, if this process has them. */
@@ -85,12 +110,30 @@ export class MachineReplica {
     const { position } = this;
     const [name, , extras] = logged;
     const key = extras?.key;
+    this.#wasBacklogged = false;
     // A process of 1.0.0-rc.5 would apply what the check rejects.
     const isChecked = position.format > 1 && this.#checker.isDue(name, position.clockMs);
     const outcome = isChecked
       ? this.#applyChecked(logged, origin, index)
       : this.#finish(name, this.#run(logged, origin, index, wantsResult || key !== undefined));
-    return key === undefined ? outcome : this.idempotencyKeys.add(key, extras!.fingerprint!, position, outcome);
+    if (key === undefined || this.#wasBacklogged) return outcome;
+    return this.idempotencyKeys.add(key, extras!.fingerprint!, position, outcome);
+  }
+
+  /** Removes the timer that a logged command names, and returns it. Returns undefined if it has fired or been replaced. */
+  takeTimer(name: string, id: number | undefined): TimerRow | undefined {
+    const timer = this.timers.get(name);
+    if (timer === undefined || timer[1] !== id) return undefined;
+    this.timers.apply(name);
+    this.timers.fired++;
+    return timer;
+  }
+
+  /** Sets a timer again if its command has just met a full outbox, and returns whether it has. */
+  postponeIfBacklogged([name, , , command, input]: TimerRow, { revision, atMs }: CommandOrigin): boolean {
+    if (!this.#wasBacklogged) return false;
+    this.timers.apply([name, revision + ++this.position.tokens, atMs + BACKLOGGED_TIMER_DELAY_MS, command, input]);
+    return true;
   }
 
   #run(
@@ -104,7 +147,8 @@ export class MachineReplica {
     const state = rehearsed ?? this.#state;
     const readInput = (): unknown => (rehearsed === undefined ? inputOf(logged) : copyValue(inputOf(logged)));
     const target = [state.root, rollback ? this.#openJournal() : undefined] as const;
-    return startCommand(commands.get(logged[0])!, target, readInput, new LoggedContext(origin, index), wantsResult || !rollback);
+    const context = new LoggedContext(this, origin, index);
+    return startCommand(commands.get(logged[0])!, target, readInput, context, wantsResult || !rollback);
   }
 
   /** The commands of one entry share a journal. Queries, which have their own, run only between entries. */
@@ -119,12 +163,18 @@ export class MachineReplica {
 
   #finish(name: string, run: CommandRun): MachineOutcome {
     const { position } = this;
-    const { journal, hasThrown } = run;
+    const { journal, hasThrown, staged } = run;
     if (hasThrown) journal?.rollBack();
     else this.#checker.onPassed(name, run.reachedObjects, position.clockMs);
     if (journal === undefined || (!hasThrown && journal.commit())) this.#migrated = undefined;
     // Without a journal, only the results show what the commands do.
     position.writesHash = mixHash(position.writesHash, journal === undefined || hasThrown ? hashRun(run) : journal.hash);
+    if (staged === undefined) return run.outcome;
+    if (hasThrown) this.#wasBacklogged = staged.isBacklogged;
+    else {
+      staged.commit();
+      position.writesHash = mixHash(position.writesHash, staged.hash);
+    }
     return run.outcome;
   }
 
@@ -195,6 +245,7 @@ export class MachineReplica {
 
   /** Throws what migrate() would throw now, or if the migration is not deterministic. Commands may go on meanwhile. */
   *rehearseMigration(next: MachineRules): Steps<void> {
+    this.#checkTimersOf(next);
     if (next.migrate === undefined) return;
     const forbiddenCall = findForbiddenCall(next.migrate);
     if (forbiddenCall !== undefined) throw nondeterminismError(this.#code.name, "migrate()", forbiddenCall);
@@ -210,12 +261,19 @@ export class MachineReplica {
   /** Puts the next version into effect. If it throws, nothing has changed. */
   *migrate(next: MachineRules): Steps<void> {
     const { position } = this;
+    this.#checkTimersOf(next);
     const { state, hash } = yield* this.#convert(next, position.format, next.migrate !== undefined);
     this.#replaceState(state);
     this.#checker.clear();
     this.#rules = next;
     position.version = next.version;
     position.writesHash = hashPrimitive(position.writesHash, hash);
+  }
+
+  #checkTimersOf({ commands }: MachineRules): void {
+    const missing = this.timers.commands.filter((command) => !commands.has(command)).toSorted()[0];
+    if (missing !== undefined)
+      throw new TypeError(`pending timers run the command ${missing}, which it lacks; keep that command until they have fired`);
   }
 
   /** Every process gives the objects the same IDs here, and starts its hash anew. */
@@ -244,7 +302,8 @@ export class MachineReplica {
   /** Notes that a snapshot may be stored at the current position. */
   mark(): void {
     const changes = this.#state.changes?.mark();
-    if (changes !== undefined) this.#marks.set(this.position.revision, { changes, keys: this.idempotencyKeys.added });
+    if (changes === undefined) return;
+    this.#marks.set(this.position.revision, { changes, keys: this.idempotencyKeys.added, timers: this.timers.mark() });
   }
 
   /** Drops what only a delta on top of an earlier snapshot would need. */
@@ -255,7 +314,9 @@ export class MachineReplica {
     for (const each of this.#marks.keys()) if (each < revision) this.#marks.delete(each);
     if (changes === undefined) return;
     changes.maxBytes = Math.max(CHANGE_LOG_BYTES_MIN, stateBytes / 2);
-    if (mark !== undefined) changes.trim(mark.changes);
+    if (mark === undefined) return;
+    changes.trim(mark.changes);
+    this.timers.trim(mark.timers);
   }
 
   /** For a replica whose objects may differ from those of the stored snapshot. */
@@ -280,7 +341,7 @@ export class MachineReplica {
       pieces.push(piece);
       yield;
     }
-    const { position, idempotencyKeys } = this;
+    const { position, idempotencyKeys, timers, effects } = this;
     return {
       position: { ...position },
       calls: this.#checker.counts,
@@ -288,7 +349,10 @@ export class MachineReplica {
       isDelta: since !== undefined,
       hasCodec: codec !== undefined,
       state: changes?.capture(root, since?.changes) ?? pieces,
-      idempotencyKeys: position.format === 1 ? [idempotencyKeys.encodeFormat1()] : idempotencyKeys.capture(since?.keys),
+      tables:
+        position.format === 1
+          ? [[idempotencyKeys.encodeFormat1()]]
+          : [idempotencyKeys.capture(since?.keys), timers.capture(since?.timers), effects.capture()],
     };
   }
 

@@ -2,7 +2,7 @@
 import { types } from "node:util";
 import { checkCodec, checkSchema, type DocumentSchema } from "../../../client/schema.ts";
 import { checkFlag, checkNumber, checkOptions, checkSegment, describeValue, isPlainRecord } from "../../../client/validation.ts";
-import { invalidArgument } from "../../../errors.ts";
+import { blameArgument, invalidArgument } from "../../../errors.ts";
 import { createHash } from "../../../host/node-builtins.ts";
 import type { MachineCodec, MachineCommand, MachineDefinition } from "../api.ts";
 import { findForbiddenCall } from "./determinism-checker.ts";
@@ -13,6 +13,7 @@ const KNOWN_DEFINITION: ReadonlySet<string> = new Set([
   "initial",
   "commands",
   "schemas",
+  "effects",
   "previous",
   "migrate",
   "codec",
@@ -24,6 +25,7 @@ export interface MachineRules {
   readonly version: number;
   readonly commands: ReadonlyMap<string, MachineCommand<object, unknown>>;
   readonly schemas: ReadonlyMap<string, DocumentSchema>;
+  readonly effects: ReadonlySet<string>;
   readonly migrate: ((state: object) => unknown) | undefined;
   /** Undefined for the default encoding. */
   readonly codec: MachineCodec<object> | undefined;
@@ -69,7 +71,7 @@ function resolveRules(definition: MachineDefinition): MachineRules {
   if (typeof definition !== "object" || definition === null)
     throw invalidArgument("definition", `must be the result of defineMachine(), got ${describeValue(definition)}`);
   checkOptions(definition, KNOWN_DEFINITION, "definition");
-  const { name, version = 1, initial, commands, schemas = {}, migrate, codec, rollback = true } = definition;
+  const { name, version = 1, initial, commands, schemas = {}, effects = {}, migrate, codec, rollback = true } = definition;
   checkSegment(name);
   checkNumber(version, "version", { min: 1 });
   if (codec !== undefined) checkCodec(codec);
@@ -79,6 +81,7 @@ function resolveRules(definition: MachineDefinition): MachineRules {
   if (!isPlainRecord(commands))
     throw invalidArgument("commands", `must be an object of functions, got ${describeValue(commands)}`);
   if (!isPlainRecord(schemas)) throw invalidArgument("schemas", `must be an object of schemas, got ${describeValue(schemas)}`);
+  checkEffects(effects);
   for (const [key, command] of Object.entries(commands)) checkSynchronous(command, `commands.${key}`);
   if (migrate !== undefined) checkSynchronous(migrate, "migrate");
   for (const [key, schema] of Object.entries(schemas)) {
@@ -101,10 +104,21 @@ function resolveRules(definition: MachineDefinition): MachineRules {
     forbiddenCalls,
     commands: new Map(functions),
     schemas: new Map(Object.entries(schemas as Record<string, DocumentSchema>)),
+    effects: new Set(Object.keys(effects)),
     migrate: migrate as MachineRules["migrate"],
     codec,
     rollback,
   };
+}
+
+function checkEffects(effects: unknown): void {
+  if (!isPlainRecord(effects))
+    throw invalidArgument("effects", `must be an object such as { sent: { id: "" } }, got ${describeValue(effects)}`);
+  for (const [name, example] of Object.entries(effects)) {
+    blameArgument("effects", () => checkSegment(name));
+    if (typeof example === "function" || "~standard" in Object(example))
+      throw invalidArgument(`effects.${name}`, "must be an example of its payload; pass its handler to machine.work()");
+  }
 }
 
 function checkSynchronous(value: unknown, argument: string): void {

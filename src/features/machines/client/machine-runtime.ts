@@ -1,4 +1,5 @@
 /** What the parts of one open machine share: its code, its log, its lifetime, and the reporting of errors. */
+import type { Client } from "../../../client/client.ts";
 import { invokeCallback, isOutage } from "../../../client/scope/feature-errors.ts";
 import type { FeatureHost, Scope } from "../../../client/scope/scope.ts";
 import { FailureLog } from "../../../client/supervision/failure-log.ts";
@@ -25,6 +26,8 @@ const FATAL_CODES: ReadonlySet<string> = new Set([
   "UNAVAILABLE",
 ]);
 
+type MachineCount = "commands" | "failures" | "snapshots" | "divergences" | "loads" | "timers" | "fenced" | "remoteCalls";
+
 export class MachineRuntime {
   readonly code: MachineCode;
   readonly host: FeatureHost;
@@ -33,13 +36,18 @@ export class MachineRuntime {
   /** Its reason is the error of all later calls. */
   readonly stopped: Cancellation = new Cancellation();
   /** For the metrics. */
-  readonly counts: Record<"commands" | "failures" | "snapshots" | "divergences" | "loads", number> = {
+  readonly counts: Record<MachineCount, number> = {
     commands: 0,
     failures: 0,
     snapshots: 0,
     divergences: 0,
     loads: 0,
+    timers: 0,
+    fenced: 0,
+    remoteCalls: 0,
   };
+  /** For the channels and queues under the machine's prefix. */
+  readonly namespace: Pick<Client, "channel" | "queue">;
   readonly #onError: MachineOptions["onError"];
   readonly #failureLog: FailureLog;
 
@@ -48,13 +56,17 @@ export class MachineRuntime {
     this.code = code;
     this.host = host;
     this.log = new MachineLog(scope, new MachineKeys(namespace, code.name));
+    this.namespace = (scope.rootClient as Client).namespace(this.log.keys.prefix);
     this.waits = new MachineWaits(code.name, host.clock);
     this.#onError = onError;
     this.#failureLog = new FailureLog(host.clock, host.log);
   }
 
-  /** Repeats `step` until the machine stops, backing off while it fails. Never rejects. */
-  async repeat(step: () => Promise<void>): Promise<void> {
+  /** Repeats `step` until the machine stops, backing off while it fails. Only an essential one can stop it. Never rejects. */
+  async repeat(
+    step: () => Promise<void>,
+    { isEssential }: { readonly isEssential: boolean } = { isEssential: true },
+  ): Promise<void> {
     for (let backoffMs = 0; !this.stopped.isCancelled();) {
       try {
         await step();
@@ -62,8 +74,10 @@ export class MachineRuntime {
       } catch (error) {
         if (this.stopped.isCancelled()) return;
         const isTransient = isOutage(error) || EngineError.is(error, "COMPACTED") || EngineError.is(error, "LOST");
-        if (!isTransient && EngineError.is(error) && FATAL_CODES.has(error.code)) return this.stopped.cancel(() => error);
-        if (!isTransient) this.report(error);
+        const isFatal = !isTransient && EngineError.is(error) && FATAL_CODES.has(error.code);
+        if (isFatal && isEssential) return this.stopped.cancel(() => error);
+        // The essential work meets the same fatal errors, except for a lack of permission to write.
+        if (!isTransient && (!isFatal || error.code === "PERMISSION_DENIED")) this.report(error);
         backoffMs = nextBackoff(isTransient ? 0 : backoffMs, MACHINE_BACKOFF_MS_MIN, MACHINE_BACKOFF_MS_MAX);
         await this.stopped.sleep(this.host.clock, backoffMs);
       }

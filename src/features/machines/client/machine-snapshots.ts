@@ -33,7 +33,8 @@ export interface SnapshotContents extends Pick<SnapshotManifest, "calls" | "next
   readonly isDelta: boolean;
   /** Reading them may encode the state, and throw. */
   readonly state: Pieces;
-  readonly idempotencyKeys: Pieces;
+  /** The idempotency keys, the timers and the effects. */
+  readonly tables: readonly Pieces[];
 }
 
 export interface SnapshotWrite extends CallOptions {
@@ -80,7 +81,7 @@ export async function writeMachineSnapshot(log: MachineLog, contents: SnapshotCo
     return succeeded;
   };
   function* pieces(): Generator<Uint8Array, void> {
-    for (const part of [contents.state, contents.idempotencyKeys]) {
+    for (const part of [contents.state, ...contents.tables]) {
       for (const piece of part) {
         const bytes = typeof piece === "string" ? Buffer.from(piece) : piece;
         if (part === contents.state) stateBytes += bytes.length;

@@ -243,6 +243,25 @@ export function encodeInput(input: unknown, allowsBuffer: boolean, maxBytes: num
   return stringifyValue(copy, { Buffer: reduceBuffer });
 }
 
+/** Returns JSON if that represents the value, and otherwise a tilde followed by the text of devalue. Throws TypeError. */
+export function encodeData(value: unknown, maxBytes: number): string {
+  const copier = new JsonCopier(maxBytes);
+  const json = copier.copy(value);
+  const tooLarge = (): TypeError => new TypeError(`it exceeds ${maxBytes} bytes when encoded`);
+  if (!copier.isJson && isLargerThan(value, maxBytes)) throw tooLarge();
+  const text = copier.isJson ? JSON.stringify(json) : `~${encodeInput(value, true, maxBytes)}`;
+  if (Buffer.byteLength(text) > maxBytes) throw tooLarge();
+  return text;
+}
+
+export function isJsonData(text: string): boolean {
+  return !text.startsWith("~");
+}
+
+export function decodeData(text: string): unknown {
+  return isJsonData(text) ? JSON.parse(text) : parseValue(text.slice(1));
+}
+
 export function describeInputLimit(maxBytes: number): string {
   return `must be at most ${maxBytes} bytes when encoded (limits.maxRequestBytes)`;
 }

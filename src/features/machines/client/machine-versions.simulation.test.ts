@@ -6,6 +6,8 @@ import { collectMachineErrors, ledgerInCents, ledgerWithFee, openLedgerCluster }
 import { defineMachine } from "./define-machine.ts";
 
 const V1 = ledgerWithFee(1);
+/** It can take over a snapshot of version 1, but cannot replay its commands. */
+const V2_WITHOUT_PREVIOUS = defineMachine({ ...ledgerWithFee(2, 2), migrate: (state: typeof V1.initial) => state });
 const quiet = { onError: () => {} };
 
 async function crashAll(cluster: TestCluster): Promise<void> {
@@ -43,7 +45,7 @@ test("in a rolling deployment, the old rules apply until the last old process ha
 });
 
 test("after everything has stopped, new code needs no old rules, and changes no result", async (t) => {
-  for (const release of [ledgerWithFee(2), ledgerWithFee(2, 2)]) {
+  for (const release of [ledgerWithFee(2), V2_WITHOUT_PREVIOUS]) {
     const cluster = await openLedgerCluster(t);
     const machines = await Promise.all(cluster.engines.map((engine) => engine.machine(V1)));
     await payTenTimes(machines[2]!);
@@ -59,10 +61,18 @@ test("after a crash of everything, new code replays the tail by the old rules, o
   const cluster = await openLedgerCluster(t);
   await payTenTimes(await cluster.engine("n1").machine(V1));
   await crashAll(cluster);
-  const lacking = cluster.engine("n2").machine(ledgerWithFee(2, 2), quiet);
+  const lacking = cluster.engine("n2").machine(V2_WITHOUT_PREVIOUS, quiet);
   await assert.rejects(lacking, { code: "INCOMPATIBLE", message: /Pass that definition as previous of version 2/ });
   const machine = await cluster.engine("n2").machine(ledgerWithFee(2, 2, V1));
   assert.deepEqual([machine.version, await machine.execute("pay", 8)], [2, 890]);
+});
+
+test("code that has dropped previous and migrate does not take an older state for its own", async (t) => {
+  const engine = (await openLedgerCluster(t, { nodes: 1 })).engine("n1");
+  await (await engine.machine(V1)).close();
+  const later = defineMachine({ ...ledgerInCents(), migrate: undefined });
+  await assert.rejects(engine.machine(later, quiet), { code: "INCOMPATIBLE", message: /as previous of version 2/ });
+  assert.equal(await (await engine.machine(ledgerInCents(V1))).query(({ cents }) => cents), 100_000);
 });
 
 test("a rollback works until the new version takes effect, and afterwards as a further version", async (t) => {
@@ -254,7 +264,7 @@ test("close() with a command in flight leaves nothing that needs the old rules",
   await cluster.clock.advance(1);
   await machine.close();
   await rejected;
-  const next = await cluster.engine("n2").machine(ledgerWithFee(2, 2), quiet);
+  const next = await cluster.engine("n2").machine(V2_WITHOUT_PREVIOUS, quiet);
   assert.equal(await next.execute("pay", 8), 980);
 });
 
@@ -275,5 +285,5 @@ test("the last of three busy members to close has no quorum for a snapshot, and 
   await third!.close();
   assert.equal(countWarnings(), 1);
   await crashAll(cluster);
-  await assert.rejects(cluster.engine("n1").machine(ledgerWithFee(2, 2), quiet), { code: "INCOMPATIBLE" });
+  await assert.rejects(cluster.engine("n1").machine(V2_WITHOUT_PREVIOUS, quiet), { code: "INCOMPATIBLE" });
 });

@@ -22,6 +22,8 @@ export class ProcessRegistry {
   manifest: (SnapshotManifest & { readonly modRevision: Revision }) | undefined;
   /** Held during a check and its snapshot. `seenAt` is on this process's clock. */
   lock: { readonly session: string; readonly modRevision: Revision; readonly seenAt: number } | undefined;
+  /** The version up to which a manual upgrade is being confirmed, or 0. */
+  confirmedVersion = 0;
   /** How often a holder has renewed the lock. */
   lockRenewals = 0;
   /** The revision of this copy. */
@@ -36,12 +38,12 @@ export class ProcessRegistry {
   #record: ProcessRecord;
   #lease: Lease | undefined;
 
-  constructor(runtime: MachineRuntime) {
+  constructor(runtime: MachineRuntime, upgrade: ProcessRecord["upgrade"]) {
     this.#runtime = runtime;
     this.#wakeup = new Wakeup(runtime.host.clock);
     const { newest, versions } = runtime.code;
     const sources = Object.fromEntries(versions.values().map(({ version, source }) => [version, source]));
-    this.#record = { version: newest.version, format: MACHINE_FORMAT, sources, status: "loading" };
+    this.#record = { version: newest.version, format: MACHINE_FORMAT, sources, upgrade, status: "loading" };
     runtime.stopped.onCancel(() => this.#wakeup.notify());
   }
 
@@ -63,6 +65,12 @@ export class ProcessRegistry {
     return [...this.processes]
       .filter(([, { status }]) => status === "serving")
       .toSorted(([, a], [, b]) => a.registeredAt - b.registeredAt);
+  }
+
+  /** The number of older processes that serve, or undefined if the others do not know that this one does. */
+  get rank(): number | undefined {
+    const rank = this.serving.findIndex(([session]) => session === this.#runtime.log.session);
+    return rank < 0 ? undefined : rank;
   }
 
   start(): void {
@@ -135,7 +143,7 @@ export class ProcessRegistry {
   #apply(batch: WatchBatch): void {
     if (batch.kind === "reset") {
       this.processes.clear();
-      [this.manifest, this.lock] = [undefined, undefined];
+      [this.manifest, this.lock, this.confirmedVersion] = [undefined, undefined, 0];
       for (const kv of batch.kvs) this.#set(kv.key, kv);
     } else if (batch.kind === "events") {
       for (const event of batch.events)
@@ -154,6 +162,8 @@ export class ProcessRegistry {
       const holder = this.lock?.session;
       this.lock = kv && { session: Buffer.from(kv.value).toString(), modRevision: kv.modRevision, seenAt: host.clock.now() };
       if (holder !== undefined && holder === this.lock?.session) this.lockRenewals++;
+    } else if (key === keys.confirmedVersion) {
+      this.confirmedVersion = kv === undefined ? 0 : Number(Buffer.from(kv.value).toString());
     } else if (key.startsWith(keys.processes)) {
       const record = kv && parseProcessRecord(kv.value);
       const session = key.slice(keys.processes.length);

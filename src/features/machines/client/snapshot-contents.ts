@@ -1,5 +1,6 @@
 /** Turns an initial state into a snapshot's stream, and a stream into a replica's contents. */
 import { ChangeLog } from "./change-log.ts";
+import { EffectOutbox, type EffectLine } from "./effect-outbox.ts";
 import { FORMAT_1_CODEC } from "./format-1-codec.ts";
 import { GraphDecoder } from "./graph-decoder.ts";
 import { GraphEncoder } from "./graph-encoder.ts";
@@ -10,8 +11,10 @@ import type { MachineCode, MachineRules } from "./machine-rules.ts";
 import type { SnapshotContents } from "./machine-snapshots.ts";
 import { machineCodecOf, decodeWith, encodeWith, isTrackedBy, EncodableState, type Steps } from "./encodable-state.ts";
 import { bytesOf, copyValue } from "./machine-values.ts";
+import { TimerTable, type TimerLine } from "./timer-table.ts";
 
 const NEWLINE = 0x0a;
+const INITIAL_POSITION = { revision: 0, entries: 0, logBytes: 0, atMs: 0, clockMs: 0, writesHash: 0, tokens: 0 };
 
 /** Throws what the encoding throws. */
 export function* encodeInitialState({ newest, initial }: MachineCode, format: MachineFormat): Steps<SnapshotContents> {
@@ -23,20 +26,27 @@ export function* encodeInitialState({ newest, initial }: MachineCode, format: Ma
     yield;
   }
   return {
-    position: { format, revision: 0, version: newest.version, entries: 0, logBytes: 0, atMs: 0, clockMs: 0, writesHash: 0 },
+    position: { ...INITIAL_POSITION, format, version: newest.version },
     calls: [],
     nextId: isTrackedBy(newest, format) ? encoder.nextId : 0,
     isDelta: false,
     hasCodec: codec !== undefined,
     state,
-    idempotencyKeys: [],
+    tables: [],
   };
 }
 
 /** The stream has the bytes of a codec, if there is one, and then lines of JSON. It empties `chunks`. */
-export function* decodeSnapshot(rules: MachineRules, manifest: SnapshotManifest, chunks: Uint8Array[]): Steps<LoadedSnapshot> {
+export function* decodeSnapshot(
+  rules: MachineRules,
+  manifest: SnapshotManifest,
+  chunks: Uint8Array[],
+  clockOffsetMs: number,
+): Steps<LoadedSnapshot> {
   const { format, hasCodec, stateBytes, nextId } = manifest;
   const idempotencyKeys = new IdempotencyTable();
+  const timers = new TimerTable(clockOffsetMs);
+  const effects = new EffectOutbox();
   const decoder = new GraphDecoder(nextId > 0);
   const encoded = new Uint8Array(hasCodec ? stateBytes : 0);
   let encodedBytes = 0;
@@ -48,9 +58,11 @@ export function* decodeSnapshot(rules: MachineRules, manifest: SnapshotManifest,
     encodedBytes += chunk.copy(encoded, encodedBytes, 0, start);
     for (let end; (end = chunk.indexOf(NEWLINE, start)) >= 0; start = end + 1) {
       parts.push(chunk.subarray(start, end));
-      const line = takeLine();
+      const line = takeLine() as unknown[] | TimerLine | EffectLine | IdempotencyLine;
       if (Array.isArray(line)) decoder.apply(line);
-      else idempotencyKeys.load(line as IdempotencyLine);
+      else if ("timers" in line) timers.load(line);
+      else if ("effect" in line) effects.load(line);
+      else idempotencyKeys.load(line);
       yield;
     }
     if (start < chunk.length) parts.push(chunk.subarray(start));
@@ -62,5 +74,5 @@ export function* decodeSnapshot(rules: MachineRules, manifest: SnapshotManifest,
   if (hasCodec && codec === undefined) throw new TypeError("it was stored with a codec");
   const root = codec === undefined ? (decoder.root as object) : decodeWith(codec, encoded);
   const state = new EncodableState(root, codec, nextId > 0 ? new ChangeLog(nextId) : undefined);
-  return { manifest, state, idempotencyKeys };
+  return { manifest, state, idempotencyKeys, timers, effects };
 }

@@ -1,14 +1,14 @@
 /** The version, size and position of each state machine. */
 import { MACHINES_DIRECTORY, RESERVED_SEGMENT } from "../../../core/feature-keys.ts";
-import { Dialog, DialogButton } from "../../../dashboard/ui/components/controls.tsx";
+import { DialogButton } from "../../../dashboard/ui/components/controls.tsx";
 import { Card, Empty, Header, Loaded, Num, Table } from "../../../dashboard/ui/components/layout.tsx";
 import type { UiFeature } from "../../../dashboard/ui/components/slot.tsx";
 import { textToKey } from "../../../dashboard/ui/formats/bytes.ts";
 import { formatBytes, formatCount } from "../../../dashboard/ui/formats/units.ts";
 import { POLL_MS } from "../../../dashboard/ui/limits.ts";
-import { call } from "../../../dashboard/ui/state/api.ts";
 import { useCall } from "../../../dashboard/ui/state/query.ts";
 import { coversPrefix, useSession } from "../../../dashboard/ui/state/session.ts";
+import { DeleteDialog, ExecuteDialog, StateDialog, UpgradeDialog } from "./machine-dialogs.tsx";
 
 const COLUMNS = ["Name", "#Version", "#Revision", "#Size", "#Last snapshot", "#Entries to replay", "Processes", ""];
 
@@ -47,8 +47,15 @@ function MachinesScreen() {
                       .join(", ") || "None"}
                   </td>
                   <td class="actions">
+                    <DialogButton opens={<StateDialog name={name} namespace={namespace} />}>State</DialogButton>{" "}
                     {coversPrefix(writable, textToKey(`${namespace}${RESERVED_SEGMENT}${MACHINES_DIRECTORY}${name}/`)) && (
-                      <DialogButton opens={<DeleteDialog name={name} namespace={namespace} />}>Delete</DialogButton>
+                      <>
+                        <DialogButton opens={<ExecuteDialog name={name} namespace={namespace} />}>Execute</DialogButton>{" "}
+                        {machine.awaitsUpgrade && (
+                          <DialogButton opens={<UpgradeDialog name={name} namespace={namespace} />}>Upgrade</DialogButton>
+                        )}{" "}
+                        <DialogButton opens={<DeleteDialog name={name} namespace={namespace} />}>Delete</DialogButton>
+                      </>
                     )}
                   </td>
                 </tr>
@@ -58,19 +65,5 @@ function MachinesScreen() {
         </Loaded>
       </Card>
     </>
-  );
-}
-
-function DeleteDialog(machine: { name: string; namespace: string }) {
-  const remove = () => call("deleteMachine", machine).then(() => `Deleted ${machine.name}`);
-  return (
-    <Dialog
-      title={`Delete ${machine.name}${machine.namespace && ` in ${machine.namespace}`}?`}
-      confirm="Delete"
-      isDestructive
-      action={remove}
-    >
-      <p>Its state is lost, and the processes that have it open stop serving it. Only a backup can bring it back.</p>
-    </Dialog>
   );
 }

@@ -6,8 +6,10 @@ import { Cancellation, type CancelListener } from "../../../host/async/cancellat
 import { closedError, isCausedByAbort } from "../../../client/scope/feature-errors.ts";
 import type { Supervisor } from "../../../client/supervision/supervisor.ts";
 import type { Candidate } from "../../locks/client/candidate.ts";
+import { bindExecute } from "../../locks/client/held-lock.ts";
+import type { Fence } from "../../../client/fence.ts";
 
-export type RunHolder = Pick<Candidate, "token" | "cancellation" | "isLost" | "throwIfLost" | "remainingMs" | "txn">;
+export type RunHolder = Fence & Pick<Candidate, "token" | "cancellation" | "isLost" | "remainingMs" | "txn">;
 
 export interface RunResult {
   /** "lost" means that the lock was lost, or that the function threw because its signal had aborted. */
@@ -96,12 +98,15 @@ export class TaskTenure<Holder extends RunHolder = Candidate> implements CancelL
     if (this.#abortRuns !== this.cancellation) cancellation.cancelWith(holder.cancellation);
     run.startedAt = this.#clock.now();
     if (this.#limit !== undefined) this.#startTimer(run, this.#limit);
+    const fence = { "~fence": holder };
     const context: LockContext = {
+      ...fence,
       signal: cancellation.signal,
       token: holder.token,
       remainingMs: () => this.#remainingMs(run),
       throwIfLost: () => this.holder.throwIfLost(),
       txn: (txn, options) => this.holder.txn(txn, options),
+      execute: bindExecute(fence),
     };
     this.#supervisor.onCallStarted();
     invoke(work, context, cancellation).then(

@@ -33,7 +33,14 @@ const RANGE_OPTIONS: readonly Option[] = [
   new Option("-p, --prefix <prefix>", "Match all keys with this prefix"),
   new Option("--all", "Match all keys"),
 ];
-const CLIENT_OPTIONS: readonly Option[] = [NAMESPACE_OPTION, ...REQUEST_OPTIONS];
+const CLIENT_OPTIONS: readonly Option[] = [
+  new Option(
+    "--if-machine <action>",
+    "What to do with a state machine, which only a backup can copy or restore. Default: reject",
+  ).choices(["reject", "skip"]),
+  NAMESPACE_OPTION,
+  ...REQUEST_OPTIONS,
+];
 const API_MESSAGE_CODES: readonly string[] = ["INVALID_ARGUMENT", "COMPACTED", "FUTURE_REVISION", "UNSUPPORTED"];
 
 function rangeOf(line: CommandLine): KeyRange {
@@ -41,6 +48,8 @@ function rangeOf(line: CommandLine): KeyRange {
   if (prefix === "" || (prefix === undefined) !== line.flag("all")) throw usageError("specify either --prefix PREFIX or --all");
   return prefix === undefined ? { all: true } : { prefix };
 }
+
+const ifMachineOf = (line: CommandLine): RevertOptions["ifMachine"] => line.text("if-machine") as RevertOptions["ifMachine"];
 
 /** Reports errors with the API's messages, which say more than etcd's. */
 function withKeys(line: CommandLine, io: ProcessIo, use: ClientUse): Promise<CommandOutcome> {
@@ -72,7 +81,13 @@ const revert = defineCommand("revert", CLIENT_OPTIONS)
       if (line.text(name) !== undefined) throw usageError(`--${name} requires the URL of a continuous backup in --from`);
     return withKeys(line, io, async (client, signal) => {
       const preview = (from: RevertOptions["from"]): Promise<RevertPlan> =>
-        client.planRevert(range, { to: /^\d+$/.test(to) ? Number(to) : to, from, timeline: line.text("timeline"), signal });
+        client.planRevert(range, {
+          to: /^\d+$/.test(to) ? Number(to) : to,
+          from,
+          timeline: line.text("timeline"),
+          ifMachine: ifMachineOf(line),
+          signal,
+        });
       const plan = await (
         source === undefined || backup !== undefined ? preview(backup) : withSnapshot(source, line, signal, preview)
       ).catch((error: unknown) => {
@@ -161,7 +176,8 @@ const exportKeys = defineCommand("export", CLIENT_OPTIONS)
   .runs((line, io) => {
     const range = rangeOf(line);
     return withKeys(line, io, async (client, signal) => {
-      for await (const text of client.export(range, { revision: line.number("rev"), signal })) await io.print(text);
+      for await (const text of client.export(range, { revision: line.number("rev"), ifMachine: ifMachineOf(line), signal }))
+        await io.print(text);
       return EXIT.ok;
     });
   });
@@ -177,7 +193,12 @@ const importKeys = defineCommand("import [file]", CLIENT_OPTIONS)
         throw usageError(`failed to read ${file}: ${messageOf(error)}`);
       };
       const input = addAbortSignal(signal, file === "-" ? io.stdin : (await open(file).catch(fail)).createReadStream());
-      const options = { ifExists: line.flag("overwrite") ? "overwrite" : "keep", dryRun: line.flag("dry-run"), signal } as const;
+      const options = {
+        ifExists: line.flag("overwrite") ? "overwrite" : "keep",
+        dryRun: line.flag("dry-run"),
+        ifMachine: ifMachineOf(line),
+        signal,
+      } as const;
       const result = await client.import(input, options).catch((error: unknown) => {
         if (EngineError.is(error)) throw error;
         return fail(error);

@@ -1,12 +1,14 @@
 /** What revert and import share: which keys they leave alone, and writes that never overwrite a concurrent change. */
 import type { CallOptions, Key, Revision } from "../../../client/kv.ts";
-import type { SourceKeyValue } from "../api.ts";
+import type { SourceKeyValue, UndoOptions } from "../api.ts";
 import { describeValue } from "../../../client/validation.ts";
 import { mapKey } from "../../../core/bytes.ts";
-import { isFeatureKey, isRc4ScheduleRecord } from "../../../core/feature-keys.ts";
+import { isFeatureKey, isRc4ScheduleRecord, MACHINES_DIRECTORY, RESERVED_SEGMENT } from "../../../core/feature-keys.ts";
 import { EngineError, invalidArgument } from "../../../errors.ts";
 import type { Scope } from "../../../client/scope/scope.ts";
 import { UNDO_TXN_BYTES_MAX, UNDO_TXN_KEYS_MAX } from "../limits.ts";
+
+const MACHINE_MARKER = RESERVED_SEGMENT + MACHINES_DIRECTORY;
 
 export interface GuardedWrite {
   readonly key: Key;
@@ -27,6 +29,18 @@ export function findSkipReason(
   if (versions.some((version) => version?.lease !== undefined)) return "leased";
   const isSchedule = versions.some((version) => version !== undefined && isRc4ScheduleRecord(key, version.value));
   return isSchedule || isFeatureKey(mapKey(key)) ? "reserved" : undefined;
+}
+
+/** Returns the prefix of the state machine that a key belongs to, if any. Throws INVALID_ARGUMENT unless that may be skipped. */
+export function findSkippedMachine(key: Uint8Array, ifMachine: UndoOptions["ifMachine"]): Uint8Array | undefined {
+  const text = mapKey(key);
+  const start = text.indexOf(MACHINE_MARKER);
+  const end = start < 0 ? -1 : text.indexOf("/", start + MACHINE_MARKER.length);
+  if (end < 0) return undefined;
+  if (ifMachine === "skip") return key.slice(0, end + 1);
+  const name = describeValue(Buffer.from(key.subarray(start + MACHINE_MARKER.length, end)).toString());
+  const reason = `the keys include the state machine ${name}, which only a backup can copy or restore`;
+  throw invalidArgument("ifMachine", `${reason}; choose other keys, or set this option to skip`);
 }
 
 /** Our own limits are reported under the argument that exceeds them. Only their texts identify those of etcd and gRPC. */

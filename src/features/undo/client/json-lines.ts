@@ -8,7 +8,7 @@ import { KEY_BYTES_MAX } from "../../../core/limits.ts";
 import { EngineError, invalidArgument } from "../../../errors.ts";
 import { decodeText, decodeTypedText, encodeText } from "../../../host/text.ts";
 import type { Scope } from "../../../client/scope/scope.ts";
-import { findSkipReason, writeGuarded, type GuardedWrite } from "./guarded-writes.ts";
+import { findSkippedMachine, findSkipReason, writeGuarded, type GuardedWrite } from "./guarded-writes.ts";
 import { UNDO_TXN_BYTES_MAX, UNDO_TXN_KEYS_MAX } from "../limits.ts";
 
 /** Maximum size of an imported line: a value of 16 MiB in which JSON escapes every byte, and its key. */
@@ -18,8 +18,8 @@ const IMPORT_LINE_BYTES_MAX = 100 << 20;
  * parsed.
  */
 const IMPORT_LINE_ELEMENTS_MAX = 1_000;
-const KNOWN_EXPORT: ReadonlySet<string> = new Set(["signal", "timeoutMs", "revision"]);
-const KNOWN_IMPORT: ReadonlySet<string> = new Set(["signal", "timeoutMs", "ifExists", "dryRun"]);
+const KNOWN_EXPORT: ReadonlySet<string> = new Set(["signal", "timeoutMs", "revision", "ifMachine"]);
+const KNOWN_IMPORT: ReadonlySet<string> = new Set(["signal", "timeoutMs", "ifExists", "dryRun", "ifMachine"]);
 const NEWLINE = 10;
 const SPACE = 32;
 const QUOTE = 34;
@@ -30,7 +30,10 @@ type Chunks = AsyncIterable<string | Uint8Array> | Iterable<string | Uint8Array>
 
 export async function* exportLines(scope: Scope, range: KeyRange, options: ExportOptions = {}): AsyncGenerator<string> {
   checkOptions(options, KNOWN_EXPORT, "options");
-  for await (const kv of scope.client.scan(range, options)) yield formatExportLine(kv);
+  const { ifMachine, ...read } = options;
+  checkChoice(ifMachine, "ifMachine", ["reject", "skip"]);
+  for await (const kv of scope.client.scan(range, read))
+    if (findSkippedMachine(kv.keyBytes, ifMachine) === undefined) yield formatExportLine(kv);
 }
 
 export function formatExportLine({ keyBytes, value, lease }: KeyValue): string {
@@ -39,13 +42,14 @@ export function formatExportLine({ keyBytes, value, lease }: KeyValue): string {
 
 export async function importLines(scope: Scope, chunks: Chunks, options: ImportOptions = {}): Promise<ImportResult> {
   checkOptions(options, KNOWN_IMPORT, "options");
-  const { ifExists, dryRun, ...call } = options;
+  const { ifExists, ifMachine, dryRun, ...call } = options;
+  checkChoice(ifMachine, "ifMachine", ["reject", "skip"]);
   checkChoice(ifExists, "ifExists", ["keep", "overwrite"]);
   checkFlag(dryRun, "dryRun");
   if (!(Symbol.asyncIterator in Object(chunks) || Symbol.iterator in Object(chunks)))
     throw invalidArgument("lines", "must be a string, or a stream or an iterable of strings or bytes");
   const result = { created: 0, updated: 0, unchanged: 0, conflicts: 0, skipped: 0 };
-  const batches = readBatches(typeof chunks === "string" || chunks instanceof Uint8Array ? [chunks] : chunks);
+  const batches = readBatches(typeof chunks === "string" || chunks instanceof Uint8Array ? [chunks] : chunks, ifMachine);
   for await (const batch of withImportedCount(batches, () => (dryRun === true ? 0 : result.created + result.updated))) {
     const existing = await Promise.all(batch.map(({ key }) => scope.client.get(key, call)));
     const writes: GuardedWrite[] = [];
@@ -69,17 +73,18 @@ async function* withImportedCount<T>(batches: AsyncIterable<T>, count: () => num
     yield* batches;
   } catch (error) {
     if (count() === 0 || !EngineError.is(error, "INVALID_ARGUMENT")) throw error;
-    throw invalidArgument("lines", `${error.details.reason}; ${count()} of the earlier lines have been imported`);
+    throw invalidArgument(error.details.argument, `${error.details.reason}; ${count()} of the earlier lines have been imported`);
   }
 }
 
 /** Yields batches that fit in a transaction, which may write each key only once. */
-async function* readBatches(chunks: Chunks): AsyncGenerator<readonly SourceKeyValue[]> {
+async function* readBatches(chunks: Chunks, ifMachine: ImportOptions["ifMachine"]): AsyncGenerator<readonly SourceKeyValue[]> {
   const batch = new Map<string, SourceKeyValue>();
   let bytes = 0;
   for await (const [line, number] of splitLines(chunks)) {
     const kv = parseLine(line, number);
     if (kv === undefined) continue;
+    findSkippedMachine(kv.key, ifMachine);
     if (batch.size >= UNDO_TXN_KEYS_MAX || bytes >= UNDO_TXN_BYTES_MAX || batch.has(mapKey(kv.key))) {
       yield [...batch.values()];
       batch.clear();

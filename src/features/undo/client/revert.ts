@@ -2,8 +2,8 @@
 import type { BackupLocation, BackupTarget } from "../../../client/backup-access.ts";
 import { toInterval } from "../../../client/calls/arguments.ts";
 import type { Bytes, CallOptions, KeyRange, KeyValue, Revision } from "../../../client/kv.ts";
-import type { RevertChange, RevertOptions, RevertPlan, RevertSource, SourceKeyValue } from "../api.ts";
-import { checkNumber, checkOptions, CALL_OPTIONS } from "../../../client/validation.ts";
+import type { RevertChange, RevertOptions, RevertPlan, RevertSource, SourceKeyValue, UndoOptions } from "../api.ts";
+import { checkChoice, checkNumber, checkOptions, CALL_OPTIONS } from "../../../client/validation.ts";
 import { compareBytes, equalBytes } from "../../../core/bytes.ts";
 import { EngineError, invalidArgument } from "../../../errors.ts";
 import { dateOf } from "../../../host/time/clock.ts";
@@ -11,12 +11,12 @@ import { decodeText } from "../../../host/text.ts";
 import { parseTime } from "../../../host/time/time-text.ts";
 import { KeyPrefix } from "../../../client/namespaces/key-prefix.ts";
 import type { Scope } from "../../../client/scope/scope.ts";
-import { findSkipReason, writeGuarded, type GuardedWrite } from "./guarded-writes.ts";
+import { findSkippedMachine, findSkipReason, writeGuarded, type GuardedWrite } from "./guarded-writes.ts";
 import { REVERT_CHANGE_OVERHEAD_BYTES } from "../limits.ts";
 
 /** Memory for the changes of a revert, which are held from the preview until they are applied. */
 const REVERT_PLAN_BYTES_MAX = 1 << 30;
-const KNOWN_REVERT: ReadonlySet<string> = new Set(["signal", "timeoutMs", "to", "from", "timeline"]);
+const KNOWN_REVERT: ReadonlySet<string> = new Set(["signal", "timeoutMs", "to", "from", "timeline", "ifMachine"]);
 
 type Source = AsyncIterable<SourceKeyValue> | Iterable<SourceKeyValue>;
 
@@ -32,7 +32,8 @@ type Target = Omit<BackupTarget, "timeline">;
 
 export async function planRevert(scope: Scope, range: KeyRange, options: RevertOptions, nowMs: number): Promise<RevertPlan> {
   checkOptions(options, KNOWN_REVERT, "options");
-  const { to, from = scope.client, timeline, signal, timeoutMs } = options ?? {};
+  const { to, from = scope.client, timeline, ifMachine, signal, timeoutMs } = options ?? {};
+  checkChoice(ifMachine, "ifMachine", ["reject", "skip"]);
   const call = { signal, timeoutMs };
   if (typeof to === "number") checkNumber(to, "to", { min: 1 });
   const target = typeof to === "number" ? { toRevision: to } : to === "now" ? {} : { toTimeMs: parseTime(to, "to", nowMs) };
@@ -43,10 +44,13 @@ export async function planRevert(scope: Scope, range: KeyRange, options: RevertO
   if (!("scan" in from)) {
     // Invalid arguments and missing permissions should not have to wait for a download.
     await scope.client.range(range, { ...call, limit: 1, keysOnly: true });
-    return await compare(scope, range, await readBackup(scope, from, range, { ...target, timeline, signal }), call);
+    return await compare(scope, range, await readBackup(scope, from, range, { ...target, timeline, signal }), {
+      ...call,
+      ifMachine,
+    });
   }
   try {
-    return await compare(scope, range, await readHistory(from, range, target, call), call);
+    return await compare(scope, range, await readHistory(from, range, target, call), { ...call, ifMachine });
   } catch (error) {
     if (!EngineError.is(error, "COMPACTED")) throw error;
     const advice = `specify a retained revision, or revert from ${from === scope.client ? "a" : "an older"} backup`;
@@ -83,14 +87,21 @@ async function readBackup(
   return { revision: backup.revision, time: timeMs === undefined ? undefined : dateOf(timeMs), kvs: scan() };
 }
 
-async function compare(scope: Scope, range: KeyRange, past: Past, call: CallOptions): Promise<RevertPlan> {
+async function compare(scope: Scope, range: KeyRange, past: Past, { ifMachine, ...call }: UndoOptions): Promise<RevertPlan> {
   const changes: RevertChange[] = [];
   const writes: GuardedWrite[] = [];
   const skipped: RevertPlan["skipped"][number][] = [];
   let bytes = 0;
+  let lastMachine = new Uint8Array(0);
   for await (const [old, now] of pairByKey(past.kvs, scope.client.scan(range, call))) {
-    if (old !== undefined && now !== undefined && equalBytes(old.value, now.value)) continue;
     const keyBytes = old?.key ?? now!.keyBytes;
+    // A machine's commands need not change any of its keys.
+    const machine = findSkippedMachine(keyBytes, ifMachine);
+    if (machine !== undefined && !equalBytes(machine, lastMachine)) {
+      lastMachine = new Uint8Array(machine);
+      skipped.push({ key: decodeText(machine) ?? lastMachine, reason: "machine" });
+    }
+    if (machine !== undefined || (old !== undefined && now !== undefined && equalBytes(old.value, now.value))) continue;
     // Copy, so that the plan does not retain whole pages of the scans.
     const key = decodeText(keyBytes) ?? new Uint8Array(keyBytes);
     const reason = findSkipReason(keyBytes, old, now);

@@ -17,7 +17,7 @@ import { DASHBOARD_CHUNK_BYTES, DASHBOARD_PAGE_ROWS } from "../../../dashboard/l
 import type { ByteString, Base64, PrefixAt } from "../../../dashboard/protocol.ts";
 import { EngineError, invalidArgument } from "../../../errors.ts";
 import type { RevertChange, ImportResult, RevertPlan } from "../api.ts";
-import { findSkipReason } from "../client/guarded-writes.ts";
+import { findSkippedMachine, findSkipReason } from "../client/guarded-writes.ts";
 import { formatExportLine } from "../client/json-lines.ts";
 import { REVERT_CHANGE_OVERHEAD_BYTES } from "../limits.ts";
 
@@ -56,6 +56,7 @@ const reads: DashboardHandlers<UndoReads> = {
     let lines = "";
     for await (const kv of client.scan(spanToKeyRange(rest), { revision: params.optional("number", "revision"), signal })) {
       if (lines.length >= DASHBOARD_CHUNK_BYTES) return { lines, next: mapKey(kv.keyBytes) };
+      rejectMachine(kv.keyBytes);
       lines += formatExportLine(kv);
     }
     return { lines, next: undefined };
@@ -114,6 +115,11 @@ export const UNDO_DASHBOARD: DashboardFeature<UndoReads, UndoWrites> = {
   bulkCalls: ["export", "previewImport", "import", "previewRevert", "revert"],
 };
 
+function rejectMachine(key: Uint8Array): void {
+  if (findSkippedMachine(key, "skip") !== undefined)
+    throw invalidArgument("prefix", "has a state machine, which only a backup can copy or restore; choose a subdirectory");
+}
+
 function importLines(
   params: CallParams<"lines" | "overwrite">,
   { client, signal }: HandlerContext,
@@ -132,6 +138,7 @@ async function planSmallRevert(
   let bytes = 0;
   for (const revision of [to, undefined]) {
     for await (const { keyBytes, value } of client.scan(range, { revision, signal })) {
+      rejectMachine(keyBytes);
       bytes += REVERT_CHANGE_OVERHEAD_BYTES + keyBytes.length + value.length;
       if (bytes > DASHBOARD_REVERT_BYTES_MAX)
         throw invalidArgument("prefix", "too large to revert in the dashboard; choose a subdirectory, or run d-engine revert");

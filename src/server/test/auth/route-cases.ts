@@ -47,6 +47,8 @@ const CASES: readonly (readonly [required: Expectation["required"], request: str
   ["root", 'POST /v1/channels/c/messages {"data":1}'],
   ["read", "GET /v1/channels/c/messages?namespace=s/&prefix=true"],
   ["root", "GET /v1/channels/c/messages"],
+  ["read", "GET /v1/machines/none/state?namespace=s/", { served: "404" }],
+  ["read and write", "POST /v1/machines/none/commands/c?namespace=s/", { served: "404" }],
   ["nothing", "GET /v1/openapi.json"],
   ["nothing", "GET /"],
   ["read", "POST /?call=export", reveals],

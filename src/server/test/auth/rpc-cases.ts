@@ -206,6 +206,8 @@ export const RPC_CASES: Cases = {
   "Queues.Fail": [["read and write", RUN, ended]],
   "Queues.Snooze": [["read and write", { ...RUN, delay_ms: 1 }, ended]],
   "RateLimiters.Consume": [["read and write", { namespace: "s/", name: "l", key: "k", max: 100, window_ms: 1_000 }]],
+  "Machines.GetState": [["read", { namespace: "s/", machine: "none" }, { served: /^NOT_FOUND machine/ }]],
+  "Machines.Execute": [["read and write", { namespace: "s/", machine: "none", command: "c" }, { served: /^NOT_FOUND machine/ }]],
 
   "Health.Check": [["nothing", {}]],
   "Health.Watch": [["nothing", {}]],
