@@ -323,8 +323,8 @@ export interface Admin {
    */
   forceRelease(name: string, options?: ForceReleaseOptions): Promise<boolean>;
   /**
-   * Deletes a state machine with its state, timers and effects. Wherever it is open, its calls reject with NOT_FOUND from then on, and opening
-   * it again starts from the initial state. Rejects with NOT_FOUND if there is no such machine.
+   * Deletes a state machine with its state, timers and effects. Wherever it is open, its calls reject with NOT_FOUND
+   * from then on, and opening it again starts from the initial state. Rejects with NOT_FOUND if there is no such machine.
    */
   deleteMachine(name: string, options?: CallOptions): Promise<void>;
   /** Like Machine.upgrade(), for a process that does not have the machine open. */

@@ -91,7 +91,7 @@ test("a new server prints the URL, and its empty screens say what to do", { skip
   await assert.rejects(dashboard.audit("mutant"), /color-contrast/);
 });
 
-test("a state machine is listed with its version and its processes, and can be deleted", { skip }, async (context) => {
+test("a state machine is listed, and can be read, changed, upgraded and deleted", { skip }, async (context) => {
   await using engine = await Engine.open({ dataDir: "memory:" });
   await using server = await serve(engine, { listen: "127.0.0.1:0", http: { dashboard: "on" } });
   const definition = defineMachine({
@@ -100,11 +100,26 @@ test("a state machine is listed with its version and its processes, and can be d
     initial: { sold: 0 },
     commands: { sell: (state) => ++state.sold },
   });
-  const machine = await engine.machine(definition, { onError: () => {} });
+  await (await engine.machine(definition)).close();
+  const next = defineMachine({ ...definition, version: 8, previous: definition, migrate: undefined });
+  const machine = await engine.machine(next, { upgrade: "manual", onError: () => {} });
   const dashboard = await DashboardPage.open(context, `http://${server.addresses[0]}/`);
   await dashboard.go("machines");
-  await dashboard.sees("v7", dashboard.row("seats"));
+  await dashboard.sees("v8", dashboard.row("seats"));
   if (!IS_SHORT) await dashboard.audit("machines");
+  await dashboard.click("Execute", dashboard.row("seats"));
+  await dashboard.page.getByLabel("Command", { exact: true }).fill("sell");
+  await dashboard.confirm("Execute");
+  await dashboard.sees("The command returned 1");
+  await dashboard.click("State", dashboard.row("seats"));
+  await dashboard.sees('"sold"');
+  if (!IS_SHORT) await dashboard.audit("machine-state");
+  await dashboard.page.getByLabel("Path").fill("/unsold");
+  await dashboard.sees("has nothing at the path");
+  await dashboard.click("Close");
+  await dashboard.click("Upgrade", dashboard.row("seats"));
+  await dashboard.confirm("Upgrade");
+  await dashboard.sees("seats is at version 8");
   await dashboard.click("Delete", dashboard.row("seats"));
   await dashboard.confirm("Delete");
   await dashboard.sees("No state machines");

@@ -38,8 +38,8 @@ class Example {
     return example;
   }
 
-  startMember(name: string): void {
-    const args = [`--env-file=${name}.env`, this.#file];
+  startMember(name: string, ...envFiles: readonly string[]): void {
+    const args = [...[`${name}.env`, ...envFiles].map((file) => `--env-file=${file}`), this.#file];
     this.members.set(name, new CliProcess(this.#context, args, { command: [process.execPath], cwd: this.cwd }));
   }
 
@@ -133,5 +133,40 @@ test("configuration.ts applies a change everywhere, and reports an invalid one",
   await example.expectLastLine("{ logLevel: 'debug', maxUploads: 10 }");
   await put('{"maxUploads":-1}');
   await example.expectLastLine("settings/app is invalid: .*\\n{ logLevel: 'info', maxUploads: 10 }");
+  await example.stopAll();
+});
+
+test("shards.ts keeps its shards assigned through a kill of the leader and a new version", options, async (context) => {
+  const example = await Example.start(context, "shards.ts");
+  const lastOwnedBy = (name: string): string => [...example.members.get(name)!.stdout.matchAll(/owns .*/g)].at(-1)?.[0] ?? "";
+  const expectShares = async (shares: Readonly<Record<string, number>>): Promise<number[]> => {
+    let owned = "";
+    await until(() => {
+      owned = Object.keys(shares).map(lastOwnedBy).join();
+      const isEven = Object.entries(shares).every(([name, share]) => lastOwnedBy(name).startsWith(`owns ${share} `));
+      return isEven && new Set(numbersIn(owned, /(\d) \(/g)).size === 6;
+    });
+    return numbersIn(owned, /token (\d+)/g);
+  };
+  const succeeds = async (...words: string[]): Promise<boolean> =>
+    (await new CliProcess(context, ["machine", ...words, "--data-dir", "data-n2"], { cwd: example.cwd }).exited) === 0;
+  const before = await expectShares({ n1: 2, n2: 2, n3: 2 });
+  const leader = await example.findPrinter(/leads\n/);
+  const others = NAMES.filter((name) => name !== leader);
+  await example.stop(leader, "SIGKILL");
+  const after = await expectShares(Object.fromEntries(others.map((name) => [name, 3])));
+  assert.ok(after.filter((token) => token > Math.max(...before)).length >= 2);
+  await example.findPrinter(new RegExp(`the lease of ${leader} has expired`));
+
+  writeFileSync(path.join(example.cwd, "release.env"), "RELEASE=2\n");
+  for (const name of [leader, ...others]) {
+    if (name !== leader) await example.stop(name, "SIGINT");
+    example.startMember(name, "release.env");
+    await example.members.get(name)!.waitForOutput(/owns [1-6]/);
+  }
+  assert.equal(await succeeds("execute", "shards", "drain", '"n1"'), false);
+  await until(() => succeeds("upgrade", "shards"));
+  await until(() => succeeds("execute", "shards", "drain", '"n1"'));
+  await expectShares({ n1: 0, n2: 3, n3: 3 });
   await example.stopAll();
 });

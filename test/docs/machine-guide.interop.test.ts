@@ -3,7 +3,7 @@ import assert from "node:assert/strict";
 import { execFile } from "node:child_process";
 import { test } from "node:test";
 import { promisify } from "node:util";
-import { credentials, loadPackageDefinition, status } from "@grpc/grpc-js";
+import { credentials, loadPackageDefinition, status, type GrpcObject, type ServiceClientConstructor } from "@grpc/grpc-js";
 import { loadSync } from "@grpc/proto-loader";
 import { defineMachine, Engine } from "d-engine";
 import { serve } from "d-engine/server";
@@ -28,10 +28,11 @@ test("Python and a gRPC client call a machine", { timeout: 120_000 }, async (con
   const { stdout } = await promisify(execFile)("python3", ["-c", program!.replace("localhost:2379", address!)]);
   assert.equal(stdout, "100\n100\n");
 
-  const { d_engine: services } = loadPackageDefinition(loadSync(repoPath("src/wire/proto/d_engine_machines.proto"))) as any;
-  const client = new services.machines.Machines(address, credentials.createInsecure());
+  const definition = loadPackageDefinition(loadSync(repoPath("src/wire/proto/d_engine_machines.proto")));
+  const { Machines } = (definition["d_engine"] as GrpcObject)["machines"] as Record<string, ServiceClientConstructor>;
+  const client = new Machines!(address!, credentials.createInsecure());
   context.after(() => client.close());
-  const send = (method: string, request: object) => promisify(client[method].bind(client))({ machine: "ledger", ...request });
+  const send = (method: string, request: object) => promisify(client[method]!.bind(client))({ machine: "ledger", ...request });
   assert.equal((await send("Execute", { command: "add", input: '{"account":"ann","amount":1}' })).result, "101");
   assert.equal((await send("GetState", { path: "/balances" })).value, '{"ann":101}');
   await assert.rejects(send("Execute", { command: "add" }), { code: status.FAILED_PRECONDITION });

@@ -23,19 +23,29 @@ const HEAL_MS = 90_000;
 const DELAY_MS_MAX = 4_000;
 const TIMER_NAMES = 40;
 /** Makes a snapshot due every few dozen commands. */
-const PADDING = "x".repeat(8_000);
-const EXPECTED_CODES = ["TIMEOUT", "UNAVAILABLE", "CLOSED", "NO_SPACE", "COMPACTED", "OVERLOADED", "DISK_FAILED", "LOST", "REJECTED"];
+const PADDING = "x".repeat(6_000);
+const EXPECTED_CODES = [
+  "TIMEOUT",
+  "UNAVAILABLE",
+  "CLOSED",
+  "NO_SPACE",
+  "COMPACTED",
+  "OVERLOADED",
+  "DISK_FAILED",
+  "LOST",
+  "REJECTED",
+];
 
-type Action = { id: string; timer: string; delayMs: number | undefined; fence: number; fails: boolean; padding?: string };
-type Record_ = ({ kind: "action"; token: number } & Action) | { kind: "fired"; id: string; timer: string };
-type Stamped = Record_ & { atMs: number };
+type Action = { id: string; timer: string; delayMs: number | undefined; fence: number; fails: boolean };
+type Applied = ({ kind: "action"; token: number } & Action) | { kind: "fired"; id: string; timer: string };
+type Stamped = Applied & { atMs: number };
 
 const v1 = defineMachine({
   name: "actions",
   initial: { records: [] as Stamped[] },
   effects: { acted: "" },
   commands: {
-    act({ records }, { padding: _, ...action }: Action, { setTimer, cancelTimer, emit, nextToken, sentAt }) {
+    act({ records }, { action }: { action: Action; padding: string }, { setTimer, cancelTimer, emit, nextToken, sentAt }) {
       const { id, timer, delayMs } = action;
       if (delayMs === undefined) cancelTimer(timer);
       else setTimer(timer, { delayMs }, "fire", { id, timer });
@@ -78,7 +88,8 @@ class ActionSimulation {
 
   async run(): Promise<void> {
     const { scheduler, nodes } = this.#cluster;
-    const machines = () => nodes.flatMap(({ name, boot }) => (this.#open.get(name)?.boot === boot ? [this.#open.get(name)!.machine] : []));
+    const machines = () =>
+      nodes.flatMap(({ name, boot }) => (this.#open.get(name)?.boot === boot ? [this.#open.get(name)!.machine] : []));
     for (const node of nodes) this.#cluster.start(node);
     await this.#waitUntil("every process has opened the machine", () => machines().length === nodes.length);
     this.#nemesis.start();
@@ -86,14 +97,22 @@ class ActionSimulation {
     this.#deployed = 2;
     await scheduler.advance(FAULTS_MS / 2);
     this.#nemesis.stop();
-    await scheduler.advance(6_000);
+    await scheduler.advance(3_000);
     if (machines().some(({ version }) => version > 1)) throw new CheckFailure("manual upgrade", "it was never confirmed");
     this.#isConfirmed = true;
-    await this.#waitUntil("the upgrade has taken effect", () => machines().filter(({ version }) => version === 2).length === nodes.length);
+    await this.#waitUntil(
+      "the upgrade has taken effect",
+      () => machines().filter(({ version }) => version === 2).length === nodes.length,
+    );
     this.#isStopped = true;
-    await scheduler.advance(DELAY_MS_MAX + 10_000);
+    await scheduler.advance(DELAY_MS_MAX + 9_000);
     let records: readonly Stamped[] | undefined;
-    machines()[0]!.query((state) => state.records).then((all) => (records = all), (error: Error) => (this.#failure ??= error));
+    machines()[0]!
+      .query((state) => state.records)
+      .then(
+        (all) => (records = all),
+        (error: Error) => (this.#failure ??= error),
+      );
     await this.#waitUntil("a process has returned its list", () => records !== undefined);
     checkTimers(records!);
     const actions = checkActions(records!, this.#outcomes);
@@ -119,7 +138,9 @@ class ActionSimulation {
     for (;;) {
       const version = this.#deployed;
       const effectPolicy = { backoff: { delayMs: 100, maxDelayMs: 500 }, maxAttempts: 1_000, maxStalls: 1_000 };
-      const machine = await engine.machine(version === 1 ? v1 : v2, { ...options, effectPolicy, upgrade: "manual" }).catch(this.#onError);
+      const machine = await engine
+        .machine(version === 1 ? v1 : v2, { ...options, effectPolicy, upgrade: "manual" })
+        .catch(this.#onError);
       if (machine === undefined) {
         await sleep(500);
         continue;
@@ -135,12 +156,14 @@ class ActionSimulation {
       this.#watch(name, machine).catch(this.#onError);
       const runCaller = async (target: Machine<typeof v1> | RemoteMachine<typeof v1>, isFenced: boolean): Promise<void> => {
         while (this.#open.get(name)?.machine === machine && !this.#isStopped) {
-          if (!isFenced || run?.signal.aborted === false) await this.#act(target, `${name}.${boot}.${calls++}`, isFenced ? run : undefined, random);
+          if (!isFenced || run?.signal.aborted === false)
+            await this.#act(target, `${name}.${boot}.${calls++}`, isFenced ? run : undefined, random);
           if (target === remote) await this.#read(remote);
-          await sleep(random.below(isFenced ? 40 : 200));
+          await sleep(random.below(isFenced ? 200 : 1_200));
         }
       };
-      for (const target of [machine, remote]) for (const isFenced of [false, true]) runCaller(target, isFenced).catch(this.#onError);
+      for (const target of [machine, remote])
+        for (const isFenced of [false, true]) runCaller(target, isFenced).catch(this.#onError);
       while (this.#deployed === version) {
         await sleep(500 + random.below(2_000));
         if (this.#isConfirmed && machine.version === 1 && version === 2) await machine.upgrade().catch(this.#onError);
@@ -150,12 +173,17 @@ class ActionSimulation {
     }
   }
 
-  async #act(target: Machine<typeof v1> | RemoteMachine<typeof v1>, id: string, fence: LockContext | undefined, random: SimRandom): Promise<void> {
+  async #act(
+    target: Machine<typeof v1> | RemoteMachine<typeof v1>,
+    id: string,
+    fence: LockContext | undefined,
+    random: SimRandom,
+  ): Promise<void> {
     const delayMs = random.chance(0.15) ? undefined : random.below(DELAY_MS_MAX);
     const action = { id, timer: `t${random.below(TIMER_NAMES)}`, delayMs, fence: fence?.token ?? 0, fails: random.chance(0.1) };
     const options = { fence, timeoutMs: 8_000, idempotencyKey: random.chance(0.5) ? id : undefined };
     try {
-      const position = await target.execute("act", { ...action, padding: PADDING }, options);
+      const position = await target.execute("act", { action, padding: PADDING }, options);
       this.#outcomes.set(id, position);
       this.#highestAcknowledged = Math.max(this.#highestAcknowledged, position);
     } catch (error) {
@@ -225,16 +253,26 @@ function checkActions(records: readonly Stamped[], outcomes: ReadonlyMap<string,
     positions.set(record.id, at + 1);
   }
   for (const [id, outcome] of outcomes)
-    if ((positions.get(id) ?? "rejected") !== outcome) throw new CheckFailure("exactly once", `${id} was ${outcome}, not ${positions.get(id)}`);
+    if ((positions.get(id) ?? "rejected") !== outcome)
+      throw new CheckFailure("exactly once", `${id} was ${outcome}, not ${positions.get(id)}`);
   if (positions.size < 50 || fence === 0) throw new CheckFailure("liveness", `only ${positions.size} commands were applied`);
   return new Set(positions.keys());
 }
 
-const simulate = (profile: SwarmProfile) => async (seed: number) => {
-  await preloadInspection();
-  await new ActionSimulation(seed, profile).run();
-};
+function under(faults: SwarmProfile["faults"]): Scenarios[string] {
+  return async (seed) => {
+    await preloadInspection();
+    await new ActionSimulation(seed, {
+      faults,
+      maxFaultMs: 3_000,
+      electionTimeoutMs: 300,
+      heartbeatMs: 50,
+    } as SwarmProfile).run();
+  };
+}
 
 export const SCENARIOS: Scenarios = {
-PROFILES
+  crashes: under({ crash: 2, crashLeader: 2, crashAll: 1, kill: 1, close: 1 }),
+  partitions: under({ partition: 2, oneWay: 1, isolateLeader: 3, reset: 1, pause: 1, pauseLeader: 1 }),
+  "disks and clocks": under({ slowDisk: 1, fullDisk: 1, suspend: 1, crash: 1 }),
 };

@@ -20,7 +20,7 @@ testMutants("test/simulation/machine-scenarios.ts", [
     "a query does not wait for the last entry",
     "partitions",
     /linearizability/,
-    [`${CLIENT}/machine-handle.ts`, "let revision = isLocal ?", "let revision = true ?"],
+    [`${CLIENT}/machine-queries.ts`, "let revision = isLocal ?", "let revision = true ?"],
   ],
   [
     "an idempotency key is ignored",

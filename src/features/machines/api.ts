@@ -7,8 +7,8 @@ import type { JobPolicy, QueueJobContext, QueueWorker, WorkOptions } from "../qu
 
 /** `delayMs` counts from the command's `sentAt`. */
 export type TimerTime =
-  | { readonly delayMs: number; readonly at?: undefined }
-  | { readonly at: Date; readonly delayMs?: undefined };
+  | { readonly delayMs: number; readonly dueAt?: undefined }
+  | { readonly dueAt: Date; readonly delayMs?: undefined };
 
 type ArgumentOf<Value> = undefined extends Value ? [value?: Value] : [value: Value];
 
@@ -16,6 +16,7 @@ type ArgumentOf<Value> = undefined extends Value ? [value?: Value] : [value: Val
  * What a command may use in place of the clock, `Math.random()` and I/O. Every process sees the same values. If the command
  * throws, its timers and effects are discarded. Safe to destructure.
  */
+// oxlint-disable-next-line typescript/no-explicit-any -- a helper function must accept the context of any machine
 export interface MachineContext<Inputs = any, Effects = any> {
   /** The cluster's time when the command was sent. It goes backwards only to correct a clock that was over ten seconds ahead. */
   readonly sentAt: Date;
@@ -232,8 +233,8 @@ export interface ExecuteOptions extends CallOptions {
    */
   readonly idempotencyKey?: string | undefined;
   /**
-   * A lock, a leadership, or the context of a singleton, a schedule, a distributed item or `whileLeader`. The command applies only
-   * if that is still held when the command enters the log, and otherwise rejects with LOST. Its own execute() sets this option.
+   * A lock, a leadership, or the context of a singleton, a schedule, a distributed item or `whileLeader`. The command applies
+   * only if that is still held when it enters the log, and otherwise rejects with LOST. Their own execute() sets this option.
    */
   readonly fence?: LockContext | undefined;
 }
@@ -365,7 +366,8 @@ export type StateAt<T, Path> = Path extends readonly [infer Key, ...infer Rest]
 
 /**
  * Calls a machine through a process that has it open, and holds no copy of the state. Its calls reject with UNAVAILABLE if no
- * process has, and with NOT_FOUND if there is no such machine. From the first call on, it keeps this process alive until it is closed.
+ * process has, and with NOT_FOUND if there is no such machine. From the first call on, it keeps this process alive until
+ * it is closed.
  */
 export interface RemoteMachine<D extends AnyDefinedMachine = AnyDefinedMachine> extends AsyncDisposable {
   /** Exists only for the compiler. */

@@ -13,6 +13,8 @@ export const MACHINE_PROBATION_WAIT_MS = 1_000;
 
 /** The size of a part of the state, or of a result, for a caller without a copy. */
 export const MACHINE_REPLY_BYTES_MAX: number = 1 << 20;
+/** How often such a caller looks whether a process has loaded the machine, or has upgraded it. */
+export const MACHINE_PROCESS_POLL_MS = 100;
 
 // client/checkpointer.ts
 /** Minimum time between two comparisons of digests. It grows with their cost, and with the number of processes. */

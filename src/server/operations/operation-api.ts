@@ -30,7 +30,7 @@ const ERRORS = {
   401: "The token is missing or invalid.",
   403: "The user lacks a permission.",
   404: "The job, the machine or the path does not exist.",
-  409: "The claim has ended, so stop working on its job. Or a newer job has the key of a retry, or a machine's command has thrown.",
+  409: "The claim has ended, so stop working on its job. Or a newer job has a retry's key, or a machine's command threw.",
   429: "The backlog is full, or a limit is exceeded. Retry later.",
   501: "The cluster has not finished its upgrade to a version that supports the request.",
   503: "This member cannot serve the request. Try another.",

@@ -46,12 +46,12 @@ const get = namespacedCommand("machine get <name> [path]")
     return { json: { value: new JsonText(value), ...position }, text: `${escapeControlChars(value)}\n` };
   });
 
-const execute = namespacedCommand("machine execute <name> <command> [input]")
+const execute = namespacedCommand("machine execute <name> <command-name> [input]")
   .description("Execute a command whose INPUT is JSON, and print its result. Exits with status 4 if the command throws.")
   .notes("A process that has the machine open validates the input, and returns the result.")
   .option("--idempotency-key <key>", "Makes the call safe to repeat")
   .runs(async (client, line, signal) => {
-    const [name, command, input] = [line.positional("name"), line.positional("command"), line.optionalPositional("input")];
+    const [name, command, input] = [line.positional("name"), line.positional("command-name"), line.optionalPositional("input")];
     const options = { idempotencyKey: line.text("idempotency-key"), signal };
     const { result, revision } = await executeJson(client, name, command, input, options).catch(rethrowExplained);
     if (result === undefined) return { json: { revision }, text: "" };

@@ -41,15 +41,15 @@ export interface CallReplies {
     | { readonly outcome: "unknown" };
 }
 
-export type CallKind = keyof CallRequests;
+export type RequestKind = keyof CallRequests;
 
-export type CallRequest = { [Kind in CallKind]: { readonly kind: Kind } & CallRequests[Kind] }[CallKind] & {
+export type CallRequest = { [Kind in RequestKind]: { readonly kind: Kind } & CallRequests[Kind] }[RequestKind] & {
   readonly caller: string;
   readonly id: number;
 };
 
 export type CallReply = { readonly id: number; readonly process: string } & (
-  | { readonly reply: CallReplies[CallKind] }
+  | { readonly reply: CallReplies[RequestKind] }
   | { readonly error: WireError }
 );
 
@@ -57,7 +57,7 @@ export type CallReply = { readonly id: number; readonly process: string } & (
 export const requestPrefixOf = (process: string): string => `calls/${process}/`;
 
 /** Publishing a read needs only the permission to read. */
-export function requestChannelOf(process: string, kind: CallKind): string {
+export function requestChannelOf(process: string, kind: RequestKind): string {
   return requestPrefixOf(process) + (kind === "read" ? MACHINE_READ_CHANNEL_SUFFIX : "command");
 }
 

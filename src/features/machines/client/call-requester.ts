@@ -8,16 +8,15 @@ import { Cancellation } from "../../../host/async/cancellation.ts";
 import { randomSecret } from "../../../host/random.ts";
 import type { Subscription } from "../../channels/api.ts";
 import type { MachineKeys } from "../format.ts";
+import { MACHINE_PROCESS_POLL_MS } from "../limits.ts";
 import { replyChannelOf, requestChannelOf } from "./call-messages.ts";
-import type { CallKind, CallReplies, CallReply, CallRequests } from "./call-messages.ts";
+import type { RequestKind, CallReplies, CallReply, CallRequests } from "./call-messages.ts";
 import { noProcessError, readProcesses } from "./machine-processes.ts";
 
 /** A process that has not replied after this long may be dead, so the request is sent again, to another if there is one. */
 const RESEND_MS = 1_000;
-/** How often to look for a process while those that have the machine open are still loading it. */
-const DISCOVERY_RETRY_MS = 100;
 
-export interface ProcessReply<Kind extends CallKind> {
+export interface ProcessReply<Kind extends RequestKind> {
   readonly process: string;
   readonly reply: CallReplies[Kind];
 }
@@ -45,7 +44,7 @@ export class CallRequester {
   }
 
   /** Asks `process`, or else any, until one replies or `call` is canceled. */
-  async ask<Kind extends CallKind>(
+  async ask<Kind extends RequestKind>(
     kind: Kind,
     fields: CallRequests[Kind],
     call: Cancellation,
@@ -73,7 +72,7 @@ export class CallRequester {
   }
 
   async #send(
-    request: { readonly kind: CallKind; readonly [field: string]: unknown },
+    request: { readonly kind: RequestKind; readonly [field: string]: unknown },
     ended: Cancellation,
     only?: string,
   ): Promise<void> {
@@ -87,7 +86,7 @@ export class CallRequester {
         const isFinal = EngineError.is(error, "OVERLOADED") || (EngineError.is(error, "UNAVAILABLE") && !error.mayHaveApplied);
         if (isFinal || !isOutage(error)) throw error;
       }
-      await ended.sleep(clock, process === undefined ? DISCOVERY_RETRY_MS : RESEND_MS);
+      await ended.sleep(clock, process === undefined ? MACHINE_PROCESS_POLL_MS : RESEND_MS);
       if (process !== undefined && !ended.isCancelled()) this.avoid(process);
     }
   }

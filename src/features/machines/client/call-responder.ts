@@ -7,7 +7,7 @@ import { bestEffort } from "../../../host/best-effort.ts";
 import type { CommandsEntry } from "../format.ts";
 import { MACHINE_REPLY_BYTES_MAX } from "../limits.ts";
 import { replyChannelOf, requestChannelOf, requestPrefixOf } from "./call-messages.ts";
-import type { CallKind, CallReplies, CallReply, CallRequest, CallRequests, ValueForm } from "./call-messages.ts";
+import type { RequestKind, CallReplies, CallReply, CallRequest, CallRequests, ValueForm } from "./call-messages.ts";
 import type { CommandEncoder, EncodedCall } from "./command-encoder.ts";
 import { uncopyableResultError } from "./command-run.ts";
 import type { MachineOutcome } from "./idempotency-table.ts";
@@ -15,7 +15,7 @@ import type { LogFollower } from "./log-follower.ts";
 import type { MachineQueries } from "./machine-queries.ts";
 import type { MachineRuntime } from "./machine-runtime.ts";
 import { decodeData, encodeData } from "./machine-values.ts";
-import { checkPath, findByPath, suggestParts, toJsonText } from "./state-paths.ts";
+import { checkPath, findByPath, suggestParts, formatAsJson } from "./state-paths.ts";
 
 /** Beyond this many prepared commands that nobody has collected, the oldest is forgotten. */
 const PREPARED_MAX = 10_000;
@@ -69,7 +69,7 @@ export class CallResponder {
     const { namespace, log, counts } = this.#runtime;
     const isValid = typeof request?.caller === "string" && CALLER_ID.test(request.caller) && typeof request.id === "number";
     if (!isValid || channel !== requestChannelOf(log.session, request.kind) || this.#requests >= REQUESTS_MAX) return;
-    const reply = (fields: { reply: CallReplies[CallKind] } | { error: ReturnType<typeof toWire> }): Promise<void> =>
+    const reply = (fields: { reply: CallReplies[RequestKind] } | { error: ReturnType<typeof toWire> }): Promise<void> =>
       namespace.channel<CallReply>(replyChannelOf(request.caller)).publish({ id: request.id, process: log.session, ...fields });
     this.#requests++;
     if (request.kind !== "collect") counts.remoteCalls++;
@@ -88,7 +88,7 @@ export class CallResponder {
     return isOutage(error) || error.code === "CLOSED" || error.code === "INCOMPATIBLE";
   }
 
-  async #serve(request: CallRequest): Promise<CallReplies[CallKind]> {
+  async #serve(request: CallRequest): Promise<CallReplies[RequestKind]> {
     if (request.kind === "read") return await this.#read(request);
     return await (request.kind === "prepare" ? this.#prepare(request) : this.#collect(request));
   }
@@ -157,5 +157,5 @@ const wireOf = (error: unknown): ReturnType<typeof toWire> | undefined => (Engin
 /** Throws TypeError. */
 function encodeReply(value: unknown, form: ValueForm): string | undefined {
   if (value === undefined) return undefined;
-  return form === "json" ? toJsonText(value, MACHINE_REPLY_BYTES_MAX) : encodeData(value, MACHINE_REPLY_BYTES_MAX);
+  return form === "json" ? formatAsJson(value, MACHINE_REPLY_BYTES_MAX) : encodeData(value, MACHINE_REPLY_BYTES_MAX);
 }

@@ -21,7 +21,7 @@ import { hashPrimitive } from "./write-hash.ts";
 const DATA_BYTES_MAX = 64 << 10;
 /** A thousand years. Replicated. */
 const DELAY_MS_MAX = 31_557_600_000_000;
-const KNOWN_TIME: ReadonlySet<string> = new Set(["delayMs", "at"]);
+const KNOWN_TIME: ReadonlySet<string> = new Set(["delayMs", "dueAt"]);
 
 /** The entry's `key` is unique, and contains 128 random bits. */
 export interface CommandOrigin {
@@ -153,12 +153,12 @@ export class StagedActions {
 
   #toDueTime(time: TimerTime): number {
     checkOptions(time ?? null, KNOWN_TIME, "time");
-    const { delayMs, at } = time;
-    if ((delayMs === undefined) === (at === undefined)) throw invalidArgument("time", "must have either delayMs or at");
+    const { delayMs, dueAt } = time;
+    if ((delayMs === undefined) === (dueAt === undefined)) throw invalidArgument("time", "must have either delayMs or dueAt");
     checkNumber(delayMs, "delayMs", { min: 0, max: DELAY_MS_MAX, integer: false });
     if (delayMs !== undefined) return this.#origin.atMs + Math.ceil(delayMs);
-    if (types.isDate(at) && !Number.isNaN(at.getTime())) return at.getTime();
-    throw invalidArgument("at", `must be a valid Date, got ${describeValue(at)}`);
+    if (types.isDate(dueAt) && !Number.isNaN(dueAt.getTime())) return dueAt.getTime();
+    throw invalidArgument("dueAt", `must be a valid Date, got ${describeValue(dueAt)}`);
   }
 
   cancelTimer(name: string): void {

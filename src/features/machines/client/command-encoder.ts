@@ -39,7 +39,7 @@ export class CommandEncoder {
     throw invalidArgument("name", `must be a command of machine ${this.#code.name} (${known}), got ${describeValue(name)}`);
   }
 
-  /** This precedes the schema, whose defaults may differ between attempts. An input that only a schema can read has no hash yet. */
+  /** This precedes the schema, whose defaults may differ between attempts. An input that only a schema can read has none yet. */
   toIdempotency(name: string, input: unknown, key: string | undefined): EncodedCall["idempotency"] {
     if (key === undefined) return undefined;
     checkName(key, "idempotencyKey");

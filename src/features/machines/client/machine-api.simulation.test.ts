@@ -64,7 +64,7 @@ test("the compiler checks the names of timers' commands and of effects, their pa
         assert.throws(() => emit("snet", { id: "" }), /must be one of the definition's effects \(sent\)/);
         // @ts-expect-error -- the option has another name
         assert.throws(() => setTimer("t", { afterMs: 1 }, "wrong"), /unknown option afterMs/);
-        assert.throws(() => setTimer("t", { at: new Date(Number.NaN) }, "wrong"), /valid Date/);
+        assert.throws(() => setTimer("t", { dueAt: new Date(Number.NaN) }, "wrong"), /valid Date/);
         assert.throws(() => emit("sent", { id: "x".repeat(70_000) }), /exceeds 65536 bytes/);
         // @ts-expect-error -- the schema has another type
         setTimer("t", { delayMs: 1 }, "checked", { id: 1 });

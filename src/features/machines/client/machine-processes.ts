@@ -6,10 +6,10 @@ import { checkCallOptions } from "../../../client/validation.ts";
 import { EngineError } from "../../../errors.ts";
 import { Cancellation } from "../../../host/async/cancellation.ts";
 import { machineNotFoundError, parseManifest, parseProcessRecord, type MachineKeys, type ProcessRecord } from "../format.ts";
+import { MACHINE_PROCESS_POLL_MS } from "../limits.ts";
 
 /** The default, which covers the migration and the snapshot of a large state. */
 const UPGRADE_TIMEOUT_MS = 60_000;
-const UPGRADE_POLL_MS = 100;
 
 export interface MachineProcesses {
   /** The version of the stored snapshot. */
@@ -62,7 +62,7 @@ export async function confirmUpgrade(
     throw new EngineError("REJECTED", reason, { reason });
   }
   const wait = new Cancellation();
-  const message = `version ${newest} of machine ${keys.name} has not taken effect within ${timeoutMs} ms; see its processes' logs`;
+  const message = `version ${newest} of machine ${keys.name} has not taken effect within ${timeoutMs} ms; see the logs`;
   const lease = await client.lease({ ttlMs: host.leaseTtlMs, ...options });
   const inDoubt = { mayHaveApplied: true };
   const undos = [
@@ -75,7 +75,7 @@ export async function confirmUpgrade(
   ];
   try {
     await wait.race(client.put(keys.confirmedVersion, String(newest), { lease }));
-    while ((await wait.race(readProcesses(client, keys, {}))).version < newest) await wait.sleep(host.clock, UPGRADE_POLL_MS);
+    while ((await wait.race(readProcesses(client, keys, {}))).version < newest) await wait.sleep(host.clock, MACHINE_PROCESS_POLL_MS);
     return newest;
   } finally {
     for (const undo of undos) undo();

@@ -55,7 +55,7 @@ export function suggestParts(value: unknown): string {
  * Returns JSON in which a map is an object, or a list of pairs if its keys would collide or are objects. A set is an array, a
  * date is in ISO 8601, and bytes are in base64. Throws TypeError as soon as it is known to exceed `maxBytes`.
  */
-export function toJsonText(root: unknown, maxBytes: number): string {
+export function formatAsJson(root: unknown, maxBytes: number): string {
   const parts: string[] = [];
   let bytes = 0;
   const reserve = (more: number): void => {

@@ -36,13 +36,17 @@ const shards = defineMachine({
 test("HTTP clients read a machine by path and execute its commands", TEST_TIMEOUT, async (context) => {
   const { engine, address } = await startServed(context);
   const send = async (route: string, body?: string): Promise<string> => {
-    const response = await fetch(`http://${address}/v1/machines/shards/${route}`, body === undefined ? {} : { method: "POST", body });
+    const response = await fetch(
+      `http://${address}/v1/machines/shards/${route}`,
+      body === undefined ? {} : { method: "POST", body },
+    );
     return `${response.status} ${await response.text()}`;
   };
   assert.match(await send("state"), /^404 .*machine shards not found/);
   const machine = await engine.machine(shards);
   const assign = '{"input":{"shard":17,"owner":"ann"},"idempotencyKey":"k"}';
-  for (let attempt = 0; attempt < 2; attempt++) assert.match(await send("commands/assign", assign), /^200 {"revision":\d+,"result":1}/);
+  for (let attempt = 0; attempt < 2; attempt++)
+    assert.match(await send("commands/assign", assign), /^200 {"revision":\d+,"result":1}/);
   assert.match(await send("commands/assign", '{"input":{"shard":17,"owner":"bob"}}'), /^409 .*threw: shard 17 is taken/);
   assert.match(await send("commands/assign", '{"input":{"shard":"x"}}'), /^400 .*input: .*shard/);
   assert.match(await send("commands/assign", '{"input":{"shard":9007199254740993}}'), /^400 .*would round/);
@@ -50,7 +54,9 @@ test("HTTP clients read a machine by path and execute its commands", TEST_TIMEOU
   assert.match(await send("state?path=/owners/17"), /^200 {"value":"ann","revision":\d+,"version":1}/);
   assert.match(await send("state?path=owners"), /^200 {"value":{"17":"ann"},/);
   assert.ok(
-    (await send("state?path=/odd/a~1b.c")).includes('[18446744073709551616,"1970-01-01T00:00:00.000Z",["NaN"],"AQ==",[[[1],null]]]'),
+    (await send("state?path=/odd/a~1b.c")).includes(
+      '[18446744073709551616,"1970-01-01T00:00:00.000Z",["NaN"],"AQ==",[[[1],null]]]',
+    ),
   );
   assert.match(await send("state?path=owners.17"), /^404 .*separate its parts with slashes/);
   assert.match(await send("state?path=/owners/__proto__"), /^404/);

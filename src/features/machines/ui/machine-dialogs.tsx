@@ -50,7 +50,8 @@ export function ExecuteDialog(machine: MachineName) {
       if (error instanceof CallError && error.code === "REJECTED") inDoubt.current = undefined;
       throw error;
     });
-    return `The command returned ${result.length > RESULT_SHOWN_LENGTH_MAX ? `${result.slice(0, RESULT_SHOWN_LENGTH_MAX)}...` : result}`;
+    const isCut = result.length > RESULT_SHOWN_LENGTH_MAX;
+    return `The command returned ${result.slice(0, RESULT_SHOWN_LENGTH_MAX)}${isCut ? "..." : ""}`;
   };
   return (
     <Dialog
