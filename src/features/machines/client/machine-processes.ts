@@ -75,7 +75,8 @@ export async function confirmUpgrade(
   ];
   try {
     await wait.race(client.put(keys.confirmedVersion, String(newest), { lease }));
-    while ((await wait.race(readProcesses(client, keys, {}))).version < newest) await wait.sleep(host.clock, MACHINE_PROCESS_POLL_MS);
+    while ((await wait.race(readProcesses(client, keys, {}))).version < newest)
+      await wait.sleep(host.clock, MACHINE_PROCESS_POLL_MS);
     return newest;
   } finally {
     for (const undo of undos) undo();
