@@ -80,6 +80,7 @@ const CHUNKS = {
     ...["backoff", "node-clock", "time-text", "time-units"].map((name) => `host/time/${name}`),
     ...["certificate-rules", "der", "node-pem"].map((name) => `host/tls/${name}`),
     "features/machines/client/define-machine",
+    "features/machines/limits",
     "host/files/node-file-system",
     "host/ipc/node-private-pipe",
     "host/network/address",

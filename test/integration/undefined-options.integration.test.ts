@@ -36,6 +36,7 @@ import {
   type ChildrenOptions,
   type ForceReleaseOptions,
   type ListingOptions,
+  type EffectWorkOptions,
   type ExecuteOptions,
   type ListJobsOptions,
   type MachineOptions,
@@ -518,9 +519,18 @@ test("state machines ignore undefined options", async () => {
     maxStalenessMs: undefined,
   };
   const machine = await engine.machine(
-    defineMachine({ name: "m", initial: { n: 0 }, commands: { add: (state) => ++state.n } }),
+    defineMachine({ name: "m", initial: { n: 0 }, effects: { added: 0 }, commands: { add: (state) => ++state.n } }),
     open,
   );
+  const work: Undefined<EffectWorkOptions> = {
+    id: undefined,
+    concurrency: undefined,
+    leaseTtlMs: undefined,
+    maxAppLagMs: undefined,
+    onError: undefined,
+    signal: undefined,
+  };
+  assert.equal(machine.work("added", work, () => {}).concurrency, 1);
   assert.equal(await machine.execute("add", undefined, execute), await machine.query(query, ({ n }) => n));
 });
 

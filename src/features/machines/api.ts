@@ -6,9 +6,7 @@ import type { LockContext } from "../locks/api.ts";
 import type { JobPolicy, QueueJobContext, QueueWorker, WorkOptions } from "../queues/api.ts";
 
 /** `delayMs` counts from the command's `sentAt`. */
-export type TimerTime =
-  | { readonly delayMs: number; readonly dueAt?: undefined }
-  | { readonly dueAt: Date; readonly delayMs?: undefined };
+export type TimerTime = { readonly delayMs: number } | { readonly dueAt: Date };
 
 type ArgumentOf<Value> = undefined extends Value ? [value?: Value] : [value: Value];
 

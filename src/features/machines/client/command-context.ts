@@ -153,7 +153,7 @@ export class StagedActions {
 
   #toDueTime(time: TimerTime): number {
     checkOptions(time ?? null, KNOWN_TIME, "time");
-    const { delayMs, dueAt } = time;
+    const { delayMs, dueAt } = time as Partial<{ delayMs: number; dueAt: Date }>;
     if ((delayMs === undefined) === (dueAt === undefined)) throw invalidArgument("time", "must have either delayMs or dueAt");
     checkNumber(delayMs, "delayMs", { min: 0, max: DELAY_MS_MAX, integer: false });
     if (delayMs !== undefined) return this.#origin.atMs + Math.ceil(delayMs);
