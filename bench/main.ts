@@ -38,6 +38,7 @@ import {
 import type { LoadResult } from "./harness/load.ts";
 import { measureTakeover } from "./availability/takeover.ts";
 import { measureBackends } from "./storage/backends.ts";
+import { measureMachineActions } from "./machines/actions.ts";
 import { measureMachineEndurance, measureMachines } from "./machines/comparison.ts";
 import { measureMachineHistory, measureMachineSizes } from "./machines/size.ts";
 import { measureLocks } from "./locks/locks.ts";
@@ -518,6 +519,7 @@ const sections: Readonly<Record<string, () => Promise<void>>> = {
   machines: () => measureMachines(context, "machine"),
   hashicorp: () => measureMachines(context, "keys"),
   machinesize: () => measureMachineSizes(context),
+  machineactions: () => measureMachineActions(context),
   machinehistory: () => measureMachineHistory(context),
   endurance: () => measureMachineEndurance(context),
   store: compareStores,
