@@ -72,6 +72,6 @@ export async function awaitSteps(steps: StopSteps<Promise<unknown>>): Promise<vo
 export function notLeftError(cause: unknown, mayHaveApplied: boolean): EngineError {
   const message =
     `the member has stopped without leaving its cluster: ${messageOf(cause)}. ` +
-    "Keep its data directory, and start it again or run `d-engine member remove`";
+    "Keep its data directory, and start it again. If other voters remain, you can remove the member through one of them";
   return new EngineError("UNAVAILABLE", message, { reason: "notLeft" }, { mayHaveApplied });
 }

@@ -22,7 +22,7 @@ testMutants("test/simulation/machine-action-scenarios.ts", [
     "a timer stays pending once it has fired",
     "crashes",
     /has fired, but was not pending/,
-    [`${CLIENT}/machine-replica.ts`, "this.timers.apply(name);", "if (this.timers.fired % 7 > 0) this.timers.apply(name);"],
+    [`${CLIENT}/machine-replica.ts`, "this.timers.apply(name);", "if (id! % 7 > 0) this.timers.apply(name);"],
   ],
   [
     "a timer is due too soon",

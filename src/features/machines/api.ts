@@ -12,7 +12,7 @@ type ArgumentOf<Value> = undefined extends Value ? [value?: Value] : [value: Val
 
 /**
  * What a command may use in place of the clock, `Math.random()` and I/O. Every process sees the same values. If the command
- * throws, its timers and effects are discarded. Safe to destructure.
+ * is rolled back, so are its timers and effects. Safe to destructure.
  */
 // oxlint-disable-next-line typescript/no-explicit-any -- a helper function must accept the context of any machine
 export interface MachineContext<Inputs = any, Effects = any> {
@@ -214,8 +214,8 @@ export interface MachineOptions extends CallOptions {
    */
   readonly upgrade?: "automatic" | "manual" | undefined;
   /**
-   * How effects are retried. Pass the same in every process. By default, an effect has 20 attempts of up to five minutes each,
-   * with a backoff that doubles from a second to an hour.
+   * How effects are retried. Pass the same in every process. By default, an effect is retried until it succeeds, for up to
+   * five minutes each time, with a backoff that doubles from a second to an hour.
    */
   readonly effectPolicy?: Omit<JobPolicy, "priority"> | undefined;
 }

@@ -28,9 +28,9 @@ export const MACHINE_BACKOFF_MS_MAX = 30_000;
 export const MACHINE_RERUN_INTERVAL_MS = 10_000;
 
 // client/effect-queues.ts
-/** With a queue's default backoff, the attempts last for about eight hours. The timeout frees the slot of a hung handler. */
+/** A queue deletes failed jobs when space is short, so an effect does not give up. The timeout frees a hung handler's slot. */
 export const EFFECT_POLICY_DEFAULT: Readonly<Record<"maxAttempts" | "attemptTimeoutMs", number>> = {
-  maxAttempts: 20,
+  maxAttempts: Number.MAX_SAFE_INTEGER,
   attemptTimeoutMs: 300_000,
 };
 

@@ -30,7 +30,7 @@ const list = namespacedCommand("machine list [prefix]")
       tail: ({ tailEntries }) => tailEntries,
       processes: ({ processes, awaitsUpgrade }) =>
         (processes.map(({ version, isServing }) => `v${version}${isServing ? "" : " (not serving)"}`).join(", ") || "-") +
-        (awaitsUpgrade ? "; awaits machine upgrade" : ""),
+        (awaitsUpgrade ? " (to confirm the upgrade, run machine upgrade)" : ""),
     });
     return pageResult(page, text);
   });
@@ -62,8 +62,12 @@ const upgrade = namespacedCommand("machine upgrade <name>")
   .description("Confirm a manual upgrade, which cannot be undone, and wait until the new version has taken effect.")
   .runs(async (client, line, signal) => {
     const name = line.positional("name");
+    const { machines } = await client.inspect.listMachines({ prefix: name, signal });
+    const before = machines.find((each) => each.name === name && each.namespace === "")?.version;
     const version = await client.admin.upgradeMachine(name, { signal }).catch(rethrowExplained);
-    return { json: { name, version }, text: `machine ${formatCell(name)} is at version ${version}\n` };
+    const status =
+      version === before ? `is already at version ${version}, and no process has a newer one` : `is at version ${version}`;
+    return { json: { name, version }, text: `machine ${formatCell(name)} ${status}\n` };
   });
 
 const del = namespacedCommand("machine delete <name>")

@@ -17,8 +17,9 @@ import type { MachineRuntime } from "./machine-runtime.ts";
 import { decodeData, encodeData } from "./machine-values.ts";
 import { checkPath, findByPath, suggestParts, formatAsJson } from "./state-paths.ts";
 
-/** Beyond this many prepared commands that nobody has collected, the oldest is forgotten. */
+/** Beyond this many prepared commands, or as many collected outcomes, the oldest is forgotten. */
 const PREPARED_MAX = 10_000;
+const COLLECTED_CHARACTERS_MAX = 16 << 20;
 /** Further requests are dropped, and their callers try another process. */
 const REQUESTS_MAX = 10_000;
 const CALLER_ID = /^[\w-]{1,64}$/;
@@ -30,6 +31,9 @@ export class CallResponder {
   readonly #encoder: CommandEncoder;
   /** By the key of their entry. */
   readonly #prepared = new Map<string, { outcome?: MachineOutcome | "overtaken" | undefined }>();
+  /** A reply may be lost, and its caller then asks again. */
+  readonly #collected = new Map<string, { readonly reply: CallReplies["collect"]; readonly characters: number }>();
+  #collectedCharacters = 0;
   #requests = 0;
 
   constructor(runtime: MachineRuntime, follower: LogFollower, queries: MachineQueries, encoder: CommandEncoder) {
@@ -129,12 +133,27 @@ export class CallResponder {
   async #collect({ key, revision, form }: CallRequests["collect"]): Promise<CallReplies["collect"]> {
     const { waits, host } = this.#runtime;
     const prepared = this.#prepared.get(key);
-    await waits.until(() => this.#hasSettled(revision, prepared?.outcome), host.timeoutMs);
-    this.#prepared.delete(key);
-    const outcome = prepared?.outcome ?? "unknown";
+    if (prepared === undefined) return this.#collected.get(key)?.reply ?? { outcome: "unknown" };
+    await waits.until(() => this.#hasSettled(revision, prepared.outcome), host.timeoutMs);
+    const reply = this.#toReply(prepared.outcome ?? "unknown", form);
+    if (this.#prepared.delete(key)) this.#keep(key, reply);
+    return reply;
+  }
+
+  #keep(key: string, reply: CallReplies["collect"]): void {
+    const characters = "value" in reply ? (reply.value?.length ?? 0) : 0;
+    this.#collected.set(key, { reply, characters });
+    this.#collectedCharacters += characters;
+    for (const [oldest, kept] of this.#collected) {
+      if (this.#collected.size <= PREPARED_MAX && this.#collectedCharacters <= COLLECTED_CHARACTERS_MAX) break;
+      this.#collected.delete(oldest);
+      this.#collectedCharacters -= kept.characters;
+    }
+  }
+
+  #toReply(outcome: MachineOutcome | "overtaken" | "unknown", form: ValueForm): CallReplies["collect"] {
     if (typeof outcome === "string") return { outcome } as CallReplies["collect"];
     const { isError, value } = outcome;
-    if (isError && EngineError.is(value) && value.mayHaveApplied) throw value;
     if (isError) {
       const thrown = Error.isError(value) ? undefined : bestEffort(() => encodeReply(value, form));
       return { outcome: "threw", error: toStoredError(value), value: thrown, engineError: wireOf(value) };
@@ -142,7 +161,7 @@ export class CallResponder {
     try {
       return { outcome: "returned", value: encodeReply(value, form) };
     } catch (error) {
-      throw uncopyableResultError(error);
+      return this.#toReply({ isError: true, value: uncopyableResultError(error) }, form);
     }
   }
 

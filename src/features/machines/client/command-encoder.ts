@@ -65,7 +65,7 @@ export class CommandEncoder {
       const message =
         `machine ${this.#code.name} is still at version ${version}, which has no command ${name}. ` +
         `Version ${this.#code.newest.version} takes effect once all processes with older code have closed the machine, ` +
-        "and a manual upgrade has been confirmed";
+        "and after upgrade() if the upgrade is manual";
       throw new EngineError("UNSUPPORTED", message, { feature: name, server: `version ${version}` });
     }
     const forbiddenCall = forbiddenCalls.get(name);

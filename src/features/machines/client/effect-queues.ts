@@ -16,7 +16,7 @@ import { decodeData, isJsonData } from "./machine-values.ts";
 const ENCODED = "~encoded";
 const KNOWN_WORK: ReadonlySet<string> = new Set(["id", "concurrency", "leaseTtlMs", "maxAppLagMs", "onError", "signal"]);
 const KNOWN_POLICY: ReadonlySet<string> = new Set(["maxAttempts", "backoff", "attemptTimeoutMs", "maxStalls"]);
-/** An effect that has used up its attempts waits for an operator. */
+/** An effect that has used up its attempts waits for an operator, for as long as there is space. */
 const KEEP_FAILED = { maxCount: Number.POSITIVE_INFINITY, maxAgeMs: Number.POSITIVE_INFINITY };
 
 const isEncoded = (data: unknown): data is Record<typeof ENCODED, string> => isPlainRecord(data) && ENCODED in data;

@@ -41,7 +41,10 @@ export async function executeJson(
     throw EngineError.is(error, "INVALID_VALUE") ? invalidArgument("input", error.message) : error;
   });
   if (outcome.outcome === "returned") return { result: outcome.value, revision: outcome.revision };
-  if (outcome.engineError?.code === "OVERLOADED") throw fromWire(outcome.engineError);
+  // These are the machine's own rejections.
+  const error = outcome.engineError && fromWire(outcome.engineError);
+  const isReusedKey = EngineError.is(error, "INVALID_ARGUMENT") && error.details.argument === "idempotencyKey";
+  if (error !== undefined && (isReusedKey || error.mayHaveApplied || error.code === "OVERLOADED")) throw error;
   const reason = outcome.value ?? outcome.error.message;
   throw new EngineError("REJECTED", `the command ${command} threw: ${reason}`, { reason });
 }
@@ -66,6 +69,8 @@ function parseInput(text: string): unknown {
     return JSON.parse(text, revive);
   } catch (error) {
     if (error instanceof RangeError) throw invalidArgument("input", "is nested too deeply");
-    throw error instanceof SyntaxError ? invalidArgument("input", 'must be JSON, such as {"id":1} or "text"') : error;
+    throw error instanceof SyntaxError
+      ? invalidArgument("input", `must be JSON, in which text has double quotes, got ${describeValue(text)}`)
+      : error;
   }
 }

@@ -445,7 +445,7 @@ export class LogFollower {
     const correctedMs = replica.startEntry(entry);
     if (correctedMs > 0 && isLive) this.#runtime.warn(`set sentAt back by ${correctedMs} ms, because a clock was corrected`);
     log.onSteadyTime(position.clockMs);
-    replica.timers.clockOffsetMs = log.clockOffsetMs(position.atMs);
+    replica.timers.clockOffsetMs = log.clockOffsetMs(isLive ? position.atMs : undefined);
     const origin = { key, revision, atMs: position.atMs };
     const mayHang = revision > this.#appliedElsewhere && position.format > 1 && log.clusterNow() - entry.atMs > MACHINE_HUNG_MS;
     this.last.commands = revision;

@@ -256,6 +256,41 @@ test("a full backlog rejects further effects of its name, postpones timers, and 
   assert.equal(unqueued + (await queue.getCounts()).waiting, 100_003);
 });
 
+test("without rollback, a command that throws keeps its timers and tokens with its changes", async (t) => {
+  const cluster = await openLedgerCluster(t, { nodes: 1 });
+  const definition = defineMachine({
+    name: "plain",
+    rollback: false,
+    initial: { tokens: [] as number[], rings: 0 },
+    commands: {
+      ring: (state) => ++state.rings,
+      fail({ tokens }, _input: undefined, { nextToken, setTimer }) {
+        tokens.push(nextToken());
+        setTimer("t", { delayMs: 10 }, "ring");
+        throw new RangeError("refused");
+      },
+    },
+  });
+  const machine = await cluster.engine("n1").machine(definition);
+  await Promise.all([1, 2].map(() => assert.rejects(machine.execute("fail"), RangeError)));
+  await cluster.clock.advance(1_000);
+  assert.deepEqual(await machine.query(({ tokens, rings }) => [new Set(tokens).size, rings]), [2, 1]);
+});
+
+test("a timer that a process has replayed is not late, and by default an effect never gives up", async (t) => {
+  const cluster = await openLedgerCluster(t, { nodes: 1 });
+  const first = await (await cluster.connect()).machine(desk, quiet);
+  const setAt = await first.execute("remind", { name: "t", delayMs: MINUTE_MS });
+  await first.execute("announce", { text: "" });
+  await cluster.clock.advance(2_000);
+  cluster.partition(["n1"], ["c1"]);
+  const machine = await cluster.engine("n1").machine(desk, { effectPolicy: { backoff: { factor: 1 } } });
+  const worker = machine.work("noted", quiet, () => Promise.reject(new Error("down")));
+  await cluster.clock.advance(MINUTE_MS);
+  assert.ok(Number(await machine.query(({ times }) => times.get("t"))) - Number(setAt) < MINUTE_MS + 50);
+  assert.ok(worker.stats.retried > 30 && worker.stats.failed === 0);
+});
+
 test("tokens rise within a command, across commands and across restarts", async (t) => {
   const engine = (await openLedgerCluster(t, { nodes: 1 })).engine("n1");
   const tokens: number[] = [];

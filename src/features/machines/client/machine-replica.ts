@@ -170,7 +170,8 @@ export class MachineReplica implements ContextHost {
     // Without a journal, only the results show what the commands do.
     position.writesHash = mixHash(position.writesHash, journal === undefined || hasThrown ? hashRun(run) : journal.hash);
     if (staged === undefined) return run.outcome;
-    if (hasThrown) this.#wasBacklogged = staged.isBacklogged;
+    // Without a journal, the state keeps what the command did before it threw, which may rely on these.
+    if (hasThrown && journal !== undefined) this.#wasBacklogged = staged.isBacklogged;
     else {
       staged.commit();
       position.writesHash = mixHash(position.writesHash, staged.hash);

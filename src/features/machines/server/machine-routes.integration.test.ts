@@ -48,6 +48,7 @@ test("HTTP clients read a machine by path and execute its commands", TEST_TIMEOU
   for (let attempt = 0; attempt < 2; attempt++)
     assert.match(await send("commands/assign", assign), /^200 {"revision":\d+,"result":1}/);
   assert.match(await send("commands/assign", '{"input":{"shard":17,"owner":"bob"}}'), /^409 .*threw: shard 17 is taken/);
+  assert.match(await send("commands/assign", assign.replace("17", "18")), /^400 .*was already used/);
   assert.match(await send("commands/assign", '{"input":{"shard":"x"}}'), /^400 .*input: .*shard/);
   assert.match(await send("commands/assign", '{"input":{"shard":9007199254740993}}'), /^400 .*would round/);
   assert.match(await send("commands/asign", ""), /^400 .*command: must be a command of machine shards \(assign, loop\)/);
@@ -86,8 +87,9 @@ test("the CLI reads a machine, executes its commands, and confirms its upgrade",
   await expect("machine execute ledger pay 5000", EXIT.rejected, /the command pay threw: insufficient funds/);
   await expect("machine upgrade ledger", EXIT.rejected, /missing in 1 of its 2 processes/);
   await old.close();
-  await expect("machine list", EXIT.ok, /v2; awaits machine upgrade/);
+  await expect("machine list", EXIT.ok, /v2 \(to confirm the upgrade, run machine upgrade\)/);
   await expect("machine upgrade ledger", EXIT.ok, /machine ledger is at version 2/);
+  await expect("machine upgrade ledger", EXIT.ok, /is already at version 2, and no process has a newer one/);
   assert.deepEqual(await cli("machine", "get", "ledger", "cents"), [EXIT.ok, "99000\n"]);
   await expect("export --all", EXIT.usage, /--if-machine: the keys include the state machine "ledger"/);
   assert.deepEqual(await cli("export", "--all", "--if-machine", "skip"), [EXIT.ok, ""]);
