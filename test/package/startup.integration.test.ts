@@ -30,7 +30,7 @@ for (const [entry, unneeded, maxFiles] of [
   ["discovery/startup/open-replica", /^src\/(?:node\/node\.js|core\/kv\/machine|rpc|server|cli\/)/, 26],
   ["remote/network-client", /^src\/(?:open\/open-engine|server\/serve\.js|cli\/)/, 10],
   ["cli/program", /^src\/(?:open\/open-engine|server\/serve\.js)/, 16],
-  ["cli/client-main", /^src\/(?:open\/open-engine|server\/serve\.js|cli\/program\.js|features\/[^/]+\/cli)/, 14],
+  ["cli/client-main", /^src\/(?:open\/open-engine|server\/serve\.js|cli\/program\.js|features\/(?:client|[^/]+\/cli\/))/, 14],
   ["cli/serve-main", /^src\/(?:node\/node\.js|storage\/(?:records|thread)|remote\/network-client)/, 18],
   ["options/environment-options", /^src\/cli\//, 10],
   ["server/serve", /^src\/cli\//, 9],

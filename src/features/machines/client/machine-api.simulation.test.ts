@@ -279,12 +279,12 @@ test("without rollback, a command that throws keeps its timers and tokens with i
 
 test("a timer that a process has replayed is not late, and by default an effect never gives up", async (t) => {
   const cluster = await openLedgerCluster(t, { nodes: 1 });
-  const first = await (await cluster.connect()).machine(desk, quiet);
+  const first = await (await cluster.connect()).machine(desk, { ...quiet, effectPolicy: { backoff: { factor: 1 } } });
   const setAt = await first.execute("remind", { name: "t", delayMs: MINUTE_MS });
   await first.execute("announce", { text: "" });
   await cluster.clock.advance(2_000);
   cluster.partition(["n1"], ["c1"]);
-  const machine = await cluster.engine("n1").machine(desk, { effectPolicy: { backoff: { factor: 1 } } });
+  const machine = await cluster.engine("n1").machine(desk);
   const worker = machine.work("noted", quiet, () => Promise.reject(new Error("down")));
   await cluster.clock.advance(MINUTE_MS);
   assert.ok(Number(await machine.query(({ times }) => times.get("t"))) - Number(setAt) < MINUTE_MS + 50);
