@@ -112,7 +112,13 @@ const CHUNKS = {
     "postgres/connection",
     "protocol/processes/process-messages",
   ],
-  "server-constants": ["features/machines/client/json-calls", "server/limits", "server/grpc/versions", "server/grpc/etcd-errors"],
+  "server-constants": [
+    "features/machines/client/json-calls",
+    "server/limits",
+    "server/grpc/versions",
+    "server/grpc/etcd-errors",
+    "snapshot-file/format",
+  ],
   // Most of what Engine.open needs at first. The modules that call import() are in the next chunk, for tsx's sake.
   "engine-base": [
     "engine/engine-internals",

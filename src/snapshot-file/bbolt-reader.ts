@@ -109,6 +109,20 @@ export class BboltLeaf {
     return this.bytes.subarray(this.valueStart(index), this.valueEnd(index));
   }
 
+  /** Returns the index of the first key that is not above its predecessor, or -1. It creates no views, which are slow. */
+  findUnorderedKey(): number {
+    const { bytes } = this;
+    for (let index = 1; index < this.count; index++) {
+      let left = this.keyStart(index - 1);
+      let right = this.keyStart(index);
+      const leftEnd = this.valueStart(index - 1);
+      const rightEnd = this.valueStart(index);
+      for (; left < leftEnd && right < rightEnd && bytes[left] === bytes[right]; left++) right++;
+      if (right === rightEnd || (left < leftEnd && bytes[left]! > bytes[right]!)) return index;
+    }
+    return -1;
+  }
+
   /** Returns an entry's position in the file. */
   offsetOf(index: number): number {
     return this.offset + this.keyStart(index);
@@ -203,13 +217,11 @@ export class BboltReader {
 function* ordered(leaves: Iterable<BboltLeaf>): Generator<BboltLeaf, void> {
   let previous: Uint8Array = new Uint8Array(0);
   for (const leaf of leaves) {
-    for (let index = 0; index < leaf.count; index++) {
-      const key = leaf.key(index);
-      if (compareBytes(key, previous) <= 0)
-        throw corruptSnapshotError(leaf.offsetOf(index), "keys in ascending order", "a lower key");
-      previous = key;
+    if (leaf.count > 0) {
+      const unordered = compareBytes(leaf.key(0), previous) <= 0 ? 0 : leaf.findUnorderedKey();
+      if (unordered >= 0) throw corruptSnapshotError(leaf.offsetOf(unordered), "keys in ascending order", "a lower key");
+      previous = new Uint8Array(leaf.key(leaf.count - 1));
     }
-    previous = new Uint8Array(previous);
     yield leaf;
   }
 }

@@ -78,6 +78,11 @@ export interface LoadedSnapshotFile {
 
 type StoredDescription = SnapshotDescription & { readonly version: number };
 
+/** A leaf of any bucket. In the key bucket, `lastRevision` is that of its last entry. */
+interface IndexedLeaf extends LeafExtent {
+  readonly lastRevision: number;
+}
+
 const EMPTY = new Uint8Array(0);
 /** Above any real log index, even that of a restored cluster, and well within the 48 bits that lease IDs have for it. */
 const INHERITED_INDEX_MAX = 2 ** 46;
@@ -92,7 +97,7 @@ class SnapshotLoader {
   readonly #options: SnapshotFileOptions;
   readonly #database: BboltReader;
   readonly #databaseBytes: number;
-  readonly #leaves = new Map<string, LeafExtent[]>();
+  readonly #leaves = new Map<string, IndexedLeaf[]>();
   readonly #hash = createHash("sha256");
   readonly #warnings: string[] = [];
   #stepBytes = 0;
@@ -199,13 +204,13 @@ class SnapshotLoader {
     for (const leaf of this.#database.findBuckets(buckets)) if (this.#isStepDone(leaf.bytes.length)) await this.#options.pause();
     if (!this.#database.has("meta")) throw corruptSnapshotError(32, "an etcd database", "one without a meta bucket");
     for (const bucket of buckets) {
-      const extents: LeafExtent[] = [];
+      const extents: IndexedLeaf[] = [];
       this.#leaves.set(bucket, extents);
       for (const leaf of this.#database.leaves(bucket)) {
         if (leaf.count > 0) {
-          extents.push({ offset: leaf.offset, length: leaf.valueEnd(leaf.count - 1) });
           if (bucket === format.UNVERSIONED_BUCKET) this.#indexUnversionedLeaf(leaf);
           else this.#indexLeaf(bucket, leaf);
+          extents.push({ offset: leaf.offset, length: leaf.valueEnd(leaf.count - 1), lastRevision: this.#lastRevision });
         }
         if (this.#isStepDone(leaf.bytes.length)) await this.#options.pause();
       }
@@ -287,9 +292,19 @@ class SnapshotLoader {
     return revision;
   }
 
-  /** Visits a bucket's entries until `visit` returns false. Returns whether it reached the end. */
-  async #visit(bucket: string, visit: (leaf: BboltLeaf, index: number) => boolean | void, isReversed = false): Promise<boolean> {
-    const extents = this.#leaves.get(bucket)!;
+  /** Returns the leaves of the key bucket that may have revisions in this inclusive range. */
+  #keyLeaves(first: number, last: number): readonly LeafExtent[] {
+    const leaves = this.#leaves.get("key")!;
+    return leaves.filter(({ lastRevision }, at) => lastRevision >= first && (leaves[at - 1]?.lastRevision ?? 0) <= last);
+  }
+
+  /** Visits the entries of a bucket, or of some leaves, until `visit` returns false. Returns whether it reached the end. */
+  async #visit(
+    leaves: string | readonly LeafExtent[],
+    visit: (leaf: BboltLeaf, index: number) => boolean | void,
+    isReversed = false,
+  ): Promise<boolean> {
+    const extents = typeof leaves === "string" ? this.#leaves.get(leaves)! : leaves;
     for (const extent of isReversed ? extents.toReversed() : extents) {
       const leaf = this.#database.leafAt(extent);
       for (let i = 0; i < leaf.count; i++) {
@@ -400,7 +415,7 @@ class SnapshotLoader {
     await this.#loadBase(restorer, table, description.compactRevision);
     const causeCodes = causes.written();
     let deletions = 0;
-    const isComplete = await this.#visit("key", (leaf, index) => {
+    const isComplete = await this.#visit(this.#keyLeaves(description.compactRevision + 1, Infinity), (leaf, index) => {
       if (this.#revisionOf(leaf, index) <= description.compactRevision) return true;
       const kv = this.#readKv(leaf, index, table);
       if (kv === undefined) return true;
@@ -447,7 +462,7 @@ class SnapshotLoader {
       else if (!deleted.fits(kv.key.length)) throw this.#unsupported("too much history", "less");
       else deleted.put(kv.key, EMPTY, 1);
     };
-    await this.#visit("key", loadNewest, true);
+    await this.#visit(this.#keyLeaves(0, compactRevision), loadNewest, true);
     const addPlaceholder = (leaf: BboltLeaf, index: number): boolean => {
       const revision = this.#revisionOf(leaf, index);
       const kv = revision === compactRevision + 1 && compactRevision > 1 ? this.#readKv(leaf, index, table) : undefined;
@@ -457,7 +472,7 @@ class SnapshotLoader {
       }
       return revision > compactRevision;
     };
-    await this.#visit("key", addPlaceholder, true);
+    await this.#visit(this.#keyLeaves(compactRevision + 1, compactRevision + 1), addPlaceholder, true);
   }
 
   /** Decodes an mvccpb.KeyValue. A deletion has version 0. Returns undefined for a revision bump. */

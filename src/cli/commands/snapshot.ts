@@ -142,9 +142,9 @@ const restore = defineCommand("snapshot restore <file>", [SKIP_HASH_CHECK_OPTION
     if (isBackupUrl(file)) return restoreUrl(file, target, line, io);
     const ignored = RESTORE_URL_OPTIONS.find((option) => (option.required ? line.has(option.name()) : line.flag(option.name())));
     if (ignored !== undefined) throw usageError(`${ignored.long} requires the URL of a continuous backup, not a file`);
-    const { Engine } = await import("../../index.ts");
+    const { restoreEngine } = await import("../../recovery/restore.ts");
     const skipHashCheck = line.flag("skip-hash-check");
-    const restored = await withBackupFile(file, (from) => Engine.restore({ ...target, from, skipHashCheck }));
+    const restored = await withBackupFile(file, (from) => restoreEngine({ ...target, from, skipHashCheck }));
     if (line.text("wal-dir") !== undefined) io.printStderr("--wal-dir is ignored: the WAL is stored in the data directory");
     for (const warning of restored.warnings ?? []) io.printStderr(warning);
     return {
