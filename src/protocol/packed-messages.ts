@@ -9,14 +9,15 @@
 import type { Call } from "./call-table.ts";
 import type { FromNode, ToNode } from "./messages.ts";
 
-const [WRITE, WRITTEN, LOOKUP, LISTING, READ, READ_RESULTS, WATCH_EVENTS] = [1, 2, 3, 4, 5, 6, 7];
+const [WRITE, WRITTEN, LOOKUP, LISTING, READ, READ_RESULTS, WATCH_EVENTS, WATCH, WATCH_CREATED] = [1, 2, 3, 4, 5, 6, 7, 8, 9];
 const [IN_SESSIONS, IS_URGENT, IS_AUTH_CHANGE, IS_WIDE, IS_RELAYED] = [1, 2, 4, 8, 16];
+const [IS_INITIAL, WITH_PREVIOUS, RESETS, ONLY_PUTS, ONLY_DELETES, HAS_END] = [1, 2, 4, 8, 16, 32];
 const CONSISTENCIES = ["linearizable", "lease", "eventual"] as const;
 const VIEW_WASTE_BYTES_MAX = 2_048;
 
 type Response<Kind> = Extract<FromNode, { readonly kind: Kind }>;
 type UnpackedMessage =
-  | Required<Call<"write" | "lookup" | "read"> | Response<"written" | "listing" | "watchUpdate">>
+  | Required<Call<"write" | "lookup" | "read" | "watch"> | Response<"written" | "listing" | "watchUpdate" | "watchCreated">>
   | Required<Omit<Response<"read">, "omitted">>;
 
 /** A message that is ready to be written. */
@@ -39,8 +40,9 @@ export class PackedMessage {
   writeTo(target: Buffer, offset: number): void {
     target[offset] = this.#kind;
     target[offset + 1] = this.#flags;
+    const numbers = this.#numbers;
     let at = offset + endOfNumbers(0);
-    for (const number of this.#numbers) at = target.writeDoubleLE(number ?? Number.NaN, at);
+    for (let i = 0; i < numbers.length; i++) at = target.writeDoubleLE(numbers[i] ?? Number.NaN, at);
     for (const part of this.#parts) {
       target.set(part, at);
       at += part.length;
@@ -62,6 +64,10 @@ export function packMessage(message: ToNode | FromNode): PackedMessage | undefin
       return message.caller === undefined ? packLookup(message) : undefined;
     case "listing":
       return "result" in message ? new PackedMessage(LISTING, 0, [message.call], [message.result]) : undefined;
+    case "watch":
+      return packWatch(message);
+    case "watchCreated":
+      return new PackedMessage(WATCH_CREATED, 0, [message.call, message.revision], []);
     case "watchUpdate": {
       const { type, call, revision, count, more, bytes } = message;
       return type === "events" ? new PackedMessage(WATCH_EVENTS, Number(more), [call, revision, count], [bytes]) : undefined;
@@ -91,6 +97,20 @@ function packLookup(lookup: Call<"lookup">): PackedMessage {
   const { call, timeoutMs, issuedAt, minRevision, maxStalenessMs, waitMs, key, query } = lookup;
   const numbers = [call, timeoutMs, issuedAt, minRevision, maxStalenessMs, waitMs, key.length];
   return new PackedMessage(LOOKUP, CONSISTENCIES.indexOf(lookup.consistency), numbers, [key, query]);
+}
+
+function packWatch(watch: Call<"watch">): PackedMessage {
+  const { call, fromRevision, progressMs, creditBytes, only } = watch;
+  const { start, end } = watch.interval;
+  const flags =
+    (watch.initial ? IS_INITIAL : 0) |
+    (watch.prevKv ? WITH_PREVIOUS : 0) |
+    (watch.ifCompacted === "reset" ? RESETS : 0) |
+    (only === "puts" ? ONLY_PUTS : 0) |
+    (only === "deletes" ? ONLY_DELETES : 0) |
+    (end === undefined ? 0 : HAS_END);
+  const numbers = [call, fromRevision, progressMs, creditBytes, start.length];
+  return new PackedMessage(WATCH, flags, numbers, end === undefined ? [start] : [start, end]);
 }
 
 /** Throws if the bytes are malformed. The message refers to `packed` only if that is not shared memory. */
@@ -160,6 +180,26 @@ export function unpackMessage(packed: Buffer): UnpackedMessage {
         compactRevision: 0,
         more: flags !== 0,
       };
+    case WATCH: {
+      const endAt = endOfNumbers(5) + numberAt(packed, 4)!;
+      return {
+        kind: "watch",
+        call,
+        interval: {
+          start: copyOf(packed, endOfNumbers(5), endAt),
+          end: (flags & HAS_END) === 0 ? undefined : copyOf(packed, endAt),
+        },
+        fromRevision: numberAt(packed, 1),
+        initial: (flags & IS_INITIAL) !== 0,
+        prevKv: (flags & WITH_PREVIOUS) !== 0,
+        only: (flags & ONLY_PUTS) === 0 ? ((flags & ONLY_DELETES) === 0 ? undefined : "deletes") : "puts",
+        ifCompacted: (flags & RESETS) === 0 ? "throw" : "reset",
+        progressMs: numberAt(packed, 2)!,
+        creditBytes: numberAt(packed, 3)!,
+      };
+    }
+    case WATCH_CREATED:
+      return { kind: "watchCreated", call, revision: numberAt(packed, 1)! };
     default:
       throw new TypeError("frame contains no message");
   }

@@ -38,10 +38,18 @@ export class ResumableWatch {
   open(connection: WatchConnection, seenRevision: number): void {
     this.#connection = connection;
     this.#resentCount = 0;
+    // A spread is several times slower.
+    const { call, interval, prevKv, only, ifCompacted, progressMs } = this.#request;
     connection.send({
-      ...this.#request,
+      kind: "watch",
+      call,
+      interval,
       fromRevision: this.#nextRevision,
       initial: this.#isInitial,
+      prevKv,
+      only,
+      ifCompacted,
+      progressMs,
       creditBytes: this.#creditBytes,
     });
     if (this.#wantsProgress) this.requestProgress();

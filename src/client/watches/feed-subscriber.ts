@@ -8,9 +8,10 @@ import { asEngineError, type EngineError } from "../../errors.ts";
 import type { WatchUpdate } from "../../protocol/messages.ts";
 import { cloneError } from "../calls/calls.ts";
 import type { WatchFeed, WatchSpec, WatchReader, FeedManager, FeedSubscriber } from "./feed.ts";
+import { feedKey } from "./feed-key.ts";
 import type { FeedEntry } from "./feed-entry.ts";
 import type { RequiredPermission } from "../../core/kv/auth/authorizer.ts";
-import { PlaceholderReader, type WatchPermissions } from "./watch-authorization.ts";
+import { PlaceholderReader, type PermissionHold, type PermissionHolder, type WatchPermissions } from "./watch-authorization.ts";
 import { assert } from "../../core/assert.ts";
 
 /** Returned by WatchReader.take() if the reader needs a private feed for an entry. */
@@ -26,11 +27,11 @@ export interface WatchRegistry extends Pick<FeedManager, "revision" | "findFeed"
   openFeed(spec: WatchSpec, entries?: readonly FeedEntry[]): WatchFeed;
 }
 
-export class FeedSubscription implements FeedSubscriber {
+export class FeedSubscription implements FeedSubscriber, PermissionHolder {
   /** Replaced by a placeholder while authorization is pending. */
   reader: WatchReader;
   readonly #permissions: WatchPermissions | undefined;
-  #releasePermissions: (() => void) | undefined;
+  #hold: PermissionHold | undefined;
   readonly #registry: WatchRegistry;
   #spec: WatchSpec;
   #isOpen = false;
@@ -60,7 +61,8 @@ export class FeedSubscription implements FeedSubscriber {
   constructor(watches: WatchRegistry, spec: WatchSpec, reader: WatchReader, permissions?: WatchPermissions) {
     this.#permissions = permissions;
     this.#registry = watches;
-    this.#spec = { ...spec, interval: truncateBounds(spec.interval) };
+    const interval = truncateBounds(spec.interval);
+    this.#spec = interval === spec.interval ? spec : { ...spec, interval };
     this.reader = reader;
     this.#restoreCount = watches.restores;
   }
@@ -86,47 +88,47 @@ export class FeedSubscription implements FeedSubscriber {
     // apart.
     const isShared = !initial && (fromRevision === undefined || this.reader.isBatching);
     if (fromRevision !== undefined) this.deliveredRevision = fromRevision - 1;
-    const existing = isShared ? this.#registry.findFeed(this.#spec) : undefined;
+    const key = isShared ? feedKey(this.#spec) : undefined;
+    const existing = key === undefined ? undefined : this.#registry.findFeed(key);
     if (fromRevision !== undefined && existing?.joinBehind(this) === true) return;
     const feed = fromRevision === undefined && existing !== undefined ? existing : this.#registry.openFeed(this.#spec);
-    if (isShared && feed !== existing) this.#registry.share(feed, fromRevision === undefined);
+    if (key !== undefined && feed !== existing) this.#registry.share(feed, key, fromRevision === undefined);
     // Share the feed's range bounds, so that a large key is stored only once.
     this.#spec = feed.spec;
     feed.join(this, this.#registry.revision());
   }
 
   #authorize(permissions: WatchPermissions): void {
-    const { reader } = this;
     const required: readonly RequiredPermission[] = [{ kind: "read", where: this.#spec.interval }];
-    let isActive = true;
+    if (!permissions.allows(required)) return this.#awaitAdmission(permissions, required);
+    try {
+      this.#hold = permissions.trackWatch(required, this);
+    } catch (error) {
+      return this.onDenied(error);
+    }
+    this.#joinFeed();
+  }
+
+  #awaitAdmission(permissions: WatchPermissions, required: readonly RequiredPermission[]): void {
+    const { reader } = this;
     const deny = (error: unknown): void => {
-      if (!isActive) return;
-      // Drop unconsumed events, because the reader is no longer permitted to see them.
+      if (!this.#isOpen) return;
       this.close();
       reader.onEnd(asEngineError(error));
     };
-    if (permissions.allows(required)) {
-      try {
-        this.#releasePermissions = permissions.trackWatch(required, deny);
-      } catch (error) {
-        return deny(error);
-      }
-      return this.#joinFeed();
-    }
     // A watch that will probably be denied must cost the node nothing, because unauthenticated
     // clients can request one.
     const isDeferred = permissions.isDeniedByCache(required);
     const placeholder = new PlaceholderReader(reader);
     this.reader = placeholder;
-    this.#releasePermissions = () => (isActive = false);
     const onAdmitted = (): void => {
-      if (!isActive) return;
+      if (!this.#isOpen) return;
       // Users and roles may have changed since the watch was admitted.
       if (!permissions.allows(required)) {
         void permissions.admit(required).then(onAdmitted).catch(deny);
         return;
       }
-      this.#releasePermissions = permissions.trackWatch(required, deny);
+      this.#hold = permissions.trackWatch(required, this);
       this.reader = reader;
       placeholder.replay(reader);
       if (!isDeferred) return this.wake();
@@ -137,9 +139,15 @@ export class FeedSubscription implements FeedSubscriber {
     if (!isDeferred) this.#joinFeed();
   }
 
+  onDenied(error: unknown): void {
+    // Drop unconsumed events, because the reader is no longer permitted to see them.
+    this.close();
+    this.reader.onEnd(asEngineError(error));
+  }
+
   close(): void {
     if (!this.#isOpen) return;
-    this.#releasePermissions?.();
+    this.#hold?.release();
     this.#isOpen = false;
     this.#registry.release();
     this.feed?.leave(this);

@@ -15,6 +15,8 @@ import type { EngineError } from "../../errors.ts";
 import type { WatchUpdate, ToNode } from "../../protocol/messages.ts";
 import type { Clock } from "../../host/time/clock.ts";
 import { FeedEntry, type SharedResponse } from "./feed-entry.ts";
+import { feedKey } from "./feed-key.ts";
+import { CompactSet } from "../../core/compact-set.ts";
 import { WATCH_MESSAGE_OVERHEAD_BYTES } from "../../core/limits.ts";
 import { WATCH_CHUNK_REVISIONS_MAX, WATCH_WHOLE_REVISION_BYTES_MAX } from "../limits.ts";
 import { assert } from "../../core/assert.ts";
@@ -97,8 +99,8 @@ export interface FeedManager {
   readonly isFull: boolean;
   readonly clock: Clock;
   revision(): number;
-  findFeed(spec: WatchSpec): WatchFeed | undefined;
-  share(feed: WatchFeed, isLive: boolean): void;
+  findFeed(key: string): WatchFeed | undefined;
+  share(feed: WatchFeed, key: string, isLive: boolean): void;
   removeFeed(feed: WatchFeed): void;
   requestProgress(feed: WatchFeed): void;
   onWork(feed: WatchFeed): void;
@@ -117,10 +119,10 @@ export class WatchFeed {
   /** The key under which identical watches can join, or undefined if the feed is not shared. */
   key: string | undefined = undefined;
   readonly #manager: FeedManager;
-  readonly #subscribers = new Set<FeedSubscriber>();
+  readonly #subscribers = new CompactSet<FeedSubscriber>();
   /** Number of subscribers with batching readers. */
   #batchingCount = 0;
-  #isRegistered = false;
+  isRegistered = false;
   /** Set once nothing more will arrive from the node. */
   #hasEnded = false;
   /** The subscribers to serve in this pass, round-robin, and the index of the next one. */
@@ -166,7 +168,7 @@ export class WatchFeed {
   }
 
   get subscribers(): readonly FeedSubscriber[] {
-    return [...this.#subscribers];
+    return [...this.#subscribers.values()];
   }
 
   get hasWork(): boolean {
@@ -215,7 +217,7 @@ export class WatchFeed {
   /** Adds a watch that starts at the current store revision, `revision`. */
   join(subscriber: FeedSubscriber, revision: number): void {
     this.#add(subscriber, this.head);
-    if (this.#isRegistered) subscriber.onRegistered(Math.max(revision, this.#lastRevision));
+    if (this.isRegistered) subscriber.onRegistered(Math.max(revision, this.#lastRevision));
   }
 
   /**
@@ -224,12 +226,12 @@ export class WatchFeed {
    */
   joinBehind(subscriber: FeedSubscriber): boolean {
     const { deliveredRevision } = subscriber;
-    if (this.isLive ? !this.#isRegistered || deliveredRevision < this.#evictedRevision : this.#firstPosition > 0) return false;
+    if (this.isLive ? !this.isRegistered || deliveredRevision < this.#evictedRevision : this.#firstPosition > 0) return false;
     let position = this.head;
     while (position > this.#firstPosition && this.entry(position - 1).revision > deliveredRevision) position--;
     subscriber.feed?.leave(subscriber);
     this.#add(subscriber, position);
-    if (this.#isRegistered) subscriber.onRegistered(deliveredRevision);
+    if (this.isRegistered) subscriber.onRegistered(deliveredRevision);
     return true;
   }
 
@@ -322,7 +324,7 @@ export class WatchFeed {
     this.#pass = "done";
     this.#passHead = head;
     if (this.#caughtUpCount === this.#subscribers.size) return;
-    for (const subscriber of this.#subscribers) {
+    for (const subscriber of this.#subscribers.values()) {
       if (subscriber.position !== head && subscriber.waitingAtHead !== head && !subscriber.isBlocked) this.#enqueue(subscriber);
     }
     // The pass also covers anything that arrives before its first subscriber is served.
@@ -376,8 +378,9 @@ export class WatchFeed {
   #onCaughtUp(subscriber: FeedSubscriber, revision: number): void {
     if (revision < subscriber.deliveredRevision || this.#hasEnded) return;
     subscriber.deliveredRevision = revision;
-    const live = this.#manager.findFeed({ ...this.spec, fromRevision: undefined });
-    if (live === undefined) this.#manager.share(this, true);
+    const liveKey = feedKey({ ...this.spec, fromRevision: undefined });
+    const live = this.#manager.findFeed(liveKey);
+    if (live === undefined) this.#manager.share(this, liveKey, true);
     else if (!live.joinBehind(subscriber)) return;
     subscriber.onCaughtUp();
   }
@@ -439,7 +442,8 @@ export class WatchFeed {
       this.#evictOverLimit();
       return;
     }
-    for (const subscriber of this.#subscribers) while (subscriber.hasMore && !subscriber.isBlocked && this.#tryServe(subscriber));
+    for (const subscriber of this.#subscribers.values())
+      while (subscriber.hasMore && !subscriber.isBlocked && this.#tryServe(subscriber));
   }
 
   #push(entry: FeedEntry): void {
@@ -480,9 +484,7 @@ export class WatchFeed {
    */
   #detachLaggards(): boolean {
     if (this.entry(this.#firstPosition).subscriberCount === 0 || this.#batchingCount === this.#subscribers.size) return false;
-    const laggards = [...this.#subscribers].filter(
-      ({ position, reader }) => position === this.#firstPosition && !reader.isBatching,
-    );
+    const laggards = this.subscribers.filter(({ position, reader }) => position === this.#firstPosition && !reader.isBatching);
     for (const subscriber of laggards) this.#detach(subscriber);
     return laggards.length > 0;
   }
@@ -568,11 +570,11 @@ export class WatchFeed {
   }
 
   onRegistered(revision: number): void {
-    this.#isRegistered = true;
+    this.isRegistered = true;
     this.#evictedRevision = revision;
     this.#lastRevision = revision;
     // Iterate over a copy, since a subscriber may close others.
-    for (const subscriber of [...this.#subscribers]) if (subscriber.feed === this) subscriber.onRegistered(revision);
+    for (const subscriber of this.subscribers) if (subscriber.feed === this) subscriber.onRegistered(revision);
     if (!this.isLive) this.requestProgress(this.#manager.revision());
   }
 
@@ -610,7 +612,7 @@ export class WatchFeed {
    */
   onEnd(error: EngineError): void {
     this.#stop();
-    for (const subscriber of [...this.#subscribers]) {
+    for (const subscriber of this.subscribers) {
       while (subscriber.hasMore && subscriber.reader.isReady() && this.#tryServe(subscriber));
       subscriber.reader.onEnd(error);
     }

@@ -3,6 +3,16 @@ import type { RequiredPermission } from "../../core/kv/auth/authorizer.ts";
 import type { EngineError } from "../../errors.ts";
 import type { WatchReader } from "./feed.ts";
 
+export interface PermissionHolder {
+  /** Called at most once, when the permissions are lost. */
+  onDenied(error: EngineError): void;
+}
+
+export interface PermissionHold {
+  /** Stops monitoring the permissions. */
+  release(): void;
+}
+
 /** One caller's permissions. UserCalls (engine/auth/user-calls.ts) implements it. */
 export interface WatchPermissions {
   allows(required: readonly RequiredPermission[]): boolean;
@@ -16,7 +26,7 @@ export interface WatchPermissions {
    * Monitors the permissions and counts the watch. Throws OVERLOADED if its user or a prefix is at
    * its watch limit.
    */
-  trackWatch(required: readonly RequiredPermission[], onEnd: (error: EngineError) => void): () => void;
+  trackWatch(required: readonly RequiredPermission[], holder: PermissionHolder): PermissionHold;
 }
 
 /**

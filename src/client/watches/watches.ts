@@ -6,7 +6,6 @@
  * This package's server threads supply their own readers, which build responses directly from the
  * packed events.
  */
-import { mapKey } from "../../core/bytes.ts";
 import { EngineError, fromWire, invalidArgument, type WireError, overLimitError } from "../../errors.ts";
 import { LimitWarning } from "../../host/telemetry/limit-warning.ts";
 import type { Clock } from "../../host/time/clock.ts";
@@ -75,8 +74,8 @@ export class LocalWatches implements FeedManager, WatchRegistry {
   readonly revision: () => number;
   readonly #warn: Warn;
   readonly #feeds = new Map<number, WatchFeed>();
-  /** IDs of feeds that the node has not registered yet. */
-  readonly #unregisteredIds = new Set<number>();
+  /** Number of feeds that the node has not registered yet. */
+  #unregisteredCount = 0;
   /** Feeds that other watches can join, by key. */
   readonly #sharedFeeds = new Map<string, WatchFeed>();
   readonly #limitWarning: LimitWarning;
@@ -153,16 +152,16 @@ export class LocalWatches implements FeedManager, WatchRegistry {
   }
 
   /** Returns the feed that a watch can join: the live one, or one at the same past start revision. */
-  findFeed(spec: WatchSpec): WatchFeed | undefined {
-    return this.#sharedFeeds.get(feedKey(spec));
+  findFeed(key: string): WatchFeed | undefined {
+    return this.#sharedFeeds.get(key);
   }
 
   /** Allows other watches to join this feed. */
-  share(feed: WatchFeed, isLive: boolean): void {
+  share(feed: WatchFeed, key: string, isLive: boolean): void {
     if (feed.key !== undefined) this.#sharedFeeds.delete(feed.key);
     feed.isLive = isLive;
-    feed.key = feedKey(isLive ? { ...feed.spec, fromRevision: undefined } : feed.spec);
-    this.#sharedFeeds.set(feed.key, feed);
+    feed.key = key;
+    this.#sharedFeeds.set(key, feed);
   }
 
   /** Opens a watch on the node. `entries` are delivered before anything that the node sends. */
@@ -173,16 +172,31 @@ export class LocalWatches implements FeedManager, WatchRegistry {
     const creditBytes = Math.min(settings.watchCreditBytes, Math.max(FEED_CREDIT_BYTES_MIN, fairShare));
     const feed = new WatchFeed(this, id, spec, creditBytes, entries);
     this.#feeds.set(id, feed);
-    this.#unregisteredIds.add(id);
-    calls.send({ kind: "watch", call: id, ...spec, creditBytes: creditBytes - feed.owedBytes });
-    if (spec.fromRevision !== undefined) feed.requestProgress(this.revision());
+    this.#unregisteredCount++;
+    // A spread after other properties is slow.
+    const { interval, fromRevision, initial, prevKv, only, ifCompacted, progressMs } = spec;
+    calls.send({
+      kind: "watch",
+      call: id,
+      interval,
+      fromRevision,
+      initial,
+      prevKv,
+      only,
+      ifCompacted,
+      progressMs,
+      creditBytes: creditBytes - feed.owedBytes,
+    });
+    if (fromRevision !== undefined) feed.requestProgress(this.revision());
     return feed;
   }
 
   /** Cancels the feed on the node and stops other watches from joining it. */
   removeFeed(feed: WatchFeed): void {
-    this.#unregisteredIds.delete(feed.id);
-    if (this.#feeds.delete(feed.id)) this.#context.calls.send({ kind: "cancel", call: feed.id });
+    if (this.#feeds.delete(feed.id)) {
+      if (!feed.isRegistered) this.#unregisteredCount--;
+      this.#context.calls.send({ kind: "cancel", call: feed.id });
+    }
     if (feed.key !== undefined) this.#sharedFeeds.delete(feed.key);
     feed.key = undefined;
   }
@@ -193,12 +207,13 @@ export class LocalWatches implements FeedManager, WatchRegistry {
 
   /** Whether the node may not yet have registered all of this thread's watches. */
   get isRegistering(): boolean {
-    return this.#unregisteredIds.size > 0;
+    return this.#unregisteredCount > 0;
   }
 
   onRegistered(id: number, revision: number): void {
-    this.#unregisteredIds.delete(id);
-    this.#feeds.get(id)?.onRegistered(revision);
+    const feed = this.#feeds.get(id);
+    if (feed?.isRegistered === false) this.#unregisteredCount--;
+    feed?.onRegistered(revision);
   }
 
   onRejected(id: number, error: WireError): void {
@@ -302,11 +317,4 @@ export class LocalWatches implements FeedManager, WatchRegistry {
     if (watches.length <= WATCH_CREDIT_PLAIN_ARRAY_MAX) return { kind: "watchCredit", watches, bytes };
     return { kind: "watchCredit", watches: Float64Array.from(watches), bytes: Float64Array.from(bytes) };
   }
-}
-
-/** Returns the same key for all watch requests that one feed can serve. */
-function feedKey({ interval, fromRevision, prevKv, only, ifCompacted, progressMs }: WatchSpec): string {
-  const { start, end } = interval;
-  const rest = `${fromRevision ?? ""} ${prevKv ? "p" : ""}${only ?? ""} ${ifCompacted} ${progressMs}`;
-  return `${rest} ${start.length} ${mapKey(start)}${end === undefined ? "" : ` ${mapKey(end)}`}`;
 }

@@ -12,7 +12,9 @@ const SESSION_LIFE_MS_MAX = 2_592_000_000;
  * safe because the bound remains longer than any key, so every key still sorts on the same side of
  * it.
  */
-export function truncateBounds({ start, end }: KeyInterval): KeyInterval {
+export function truncateBounds(interval: KeyInterval): KeyInterval {
+  const { start, end } = interval;
+  if (Math.max(start.length, end?.length ?? 0) <= KEY_BYTES_MAX + 1) return interval;
   return { start: truncateBound(start), end: end === undefined ? undefined : truncateBound(end) };
 }
 

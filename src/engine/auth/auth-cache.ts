@@ -46,7 +46,7 @@ const AUTH_CACHE_WAITING_MAX = { unauthenticated: 4_096, users: 16_384, admins: 
 const NON_REVOKING_CHANGES: ReadonlySet<string> = new Set(["addUser", "addRole", "grantRole", "logIn", "requestLogOut"]);
 
 /** A stream or long-running call. */
-interface TrackedCall {
+export interface TrackedCall {
   readonly caller: Caller;
   readonly required: readonly RequiredPermission[];
   onDenied(error: EngineError): void;
@@ -173,17 +173,20 @@ export class AuthCache {
 
   /**
    * Reauthorizes an admitted call on every change. If it is denied, calls `onDenied` once, before any
-   * later event is delivered. Returns a function that must be called when the call finishes.
+   * later event is delivered. untrack() must be called when the call finishes.
    */
-  track(caller: Caller, required: readonly RequiredPermission[], onDenied: (error: EngineError) => void): () => void {
-    const tracked = { caller, required, onDenied };
+  track(tracked: TrackedCall): void {
+    const { caller, required } = tracked;
     this.#trackedCalls.add(tracked);
     // A call that passed allows() never went through admit().
     if (caller.alwaysAuthorize === true) this.#hasAlwaysAuthorizeCaller = true;
     this.#refresh();
     // Users and roles may have changed since the call was admitted.
     if (authorize(this.authStore, caller, required) !== undefined) this.#scheduleReauthorize();
-    return () => void this.#trackedCalls.delete(tracked);
+  }
+
+  untrack(tracked: TrackedCall): void {
+    this.#trackedCalls.delete(tracked);
   }
 
   /**

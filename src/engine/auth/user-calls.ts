@@ -31,9 +31,10 @@ import {
   type WriteClass,
 } from "../../client/calls/call-sender.ts";
 import type { Calls } from "../../client/calls/calls.ts";
-import type { WatchPermissions } from "../../client/watches/watch-authorization.ts";
+import type { PermissionHold, PermissionHolder, WatchPermissions } from "../../client/watches/watch-authorization.ts";
 import { auditDenial, AuditedCall } from "../audit/audited-calls.ts";
-import type { AuthCache } from "./auth-cache.ts";
+import type { AuthCache, TrackedCall } from "./auth-cache.ts";
+import { HeldPermissions, type CallerHolds } from "./held-permissions.ts";
 import { rateLimitError } from "../../client/calls/limit-errors.ts";
 import { chargeCommands, applyRateLimits } from "./rate-limited-calls.ts";
 
@@ -63,11 +64,10 @@ export class UserCalls extends CallSender implements WatchPermissions {
   readonly #awaitingAuthorization = new Set<CallId>();
   /** Keeps writes, messages and snapshot chunks in order. Settles once all waiting ones have been sent. */
   #lastOrdered: Promise<unknown> | undefined;
-  readonly #cancelCallbacks = new Set<(error: EngineError) => void>();
-  /** For each long poll, stops tracking its permissions. */
-  readonly #trackedWaits = new Map<CallId, () => void>();
-  /** For each of this caller's subscriptions, stops tracking its permissions. */
-  readonly #subscriptions = new Map<CallId, () => void>();
+  readonly #holds: CallerHolds;
+  /** The long polls, whose permissions are tracked. */
+  readonly #trackedWaits = new Map<CallId, TrackedCall>();
+  readonly #subscriptions = new Map<CallId, PermissionHold>();
   #isClosed = false;
   /** The batch into which the caller packs its command. */
   #batch: CommandBatch | undefined;
@@ -80,6 +80,7 @@ export class UserCalls extends CallSender implements WatchPermissions {
     this.#clock = clock;
     this.#defaultTimeoutMs = settings.timeoutMs;
     this.#authCache = authCache;
+    this.#holds = { caller, authCache, open: new Set() };
   }
 
   get featureLevel(): number {
@@ -195,12 +196,14 @@ export class UserCalls extends CallSender implements WatchPermissions {
   /** Like a watch, a long poll ends as soon as its caller loses the permission. */
   #endOnDenial<T>(call: CallId, required: readonly RequiredPermission[], reply: Promise<T>): Promise<T> {
     return new Promise((resolve, reject) => {
-      const untrack = this.#authCache.track(this.caller, required, (error) => {
+      const onDenied = (error: EngineError): void => {
         this.#untrackWait(call);
         this.#calls.cancel(call);
         reject(error);
-      });
-      this.#trackedWaits.set(call, untrack);
+      };
+      const tracked = { caller: this.caller, required, onDenied };
+      this.#authCache.track(tracked);
+      this.#trackedWaits.set(call, tracked);
       void reply.then(resolve, reject).finally(() => this.#untrackWait(call));
     });
   }
@@ -208,8 +211,7 @@ export class UserCalls extends CallSender implements WatchPermissions {
   /** A subscription counts as a watch. After a revocation, the subscriber gets the denial when it subscribes again. */
   #trackSubscription(call: CallId, required: readonly RequiredPermission[]): void {
     try {
-      const untrack = this.trackWatch(required, () => this.send({ kind: "cancel", call }));
-      this.#subscriptions.set(call, untrack);
+      this.#subscriptions.set(call, this.trackWatch(required, { onDenied: () => this.send({ kind: "cancel", call }) }));
     } catch (error) {
       this.#calls.cancel(call);
       throw error;
@@ -217,7 +219,8 @@ export class UserCalls extends CallSender implements WatchPermissions {
   }
 
   #untrackWait(call: CallId): void {
-    this.#trackedWaits.get(call)?.();
+    const tracked = this.#trackedWaits.get(call);
+    if (tracked !== undefined) this.#authCache.untrack(tracked);
     this.#trackedWaits.delete(call);
   }
 
@@ -266,7 +269,7 @@ export class UserCalls extends CallSender implements WatchPermissions {
 
   send(message: ToNode): void {
     if (message.kind === "cancel") {
-      this.#subscriptions.get(message.call)?.();
+      this.#subscriptions.get(message.call)?.release();
       this.#subscriptions.delete(message.call);
     }
     this.#calls.send(message);
@@ -295,29 +298,19 @@ export class UserCalls extends CallSender implements WatchPermissions {
     this.#checkOpen();
   }
 
-  trackWatch(required: readonly RequiredPermission[], onEnd: (error: EngineError) => void): () => void {
-    return this.track(required, onEnd, this.#authCache.rateLimiter.countWatch(this.caller, required));
+  trackWatch(required: readonly RequiredPermission[], holder: PermissionHolder): PermissionHold {
+    return new HeldPermissions(this.#holds, required, holder, "watch");
   }
 
-  track(required: readonly RequiredPermission[], onEnd: (error: EngineError) => void, onReleased?: () => void): () => void {
-    const release = (): void => {
-      onReleased?.();
-      this.#cancelCallbacks.delete(cancel);
-      untrack();
-    };
-    const cancel = (error: EngineError): void => {
-      release();
-      onEnd(this.#auditError("Watch", required, error));
-    };
-    const untrack = this.#authCache.track(this.caller, required, cancel);
-    this.#cancelCallbacks.add(cancel);
-    return release;
+  /** Like trackWatch(), for a stream, which is not counted. */
+  trackStream(required: readonly RequiredPermission[], holder: PermissionHolder): PermissionHold {
+    return new HeldPermissions(this.#holds, required, holder, "stream");
   }
 
   /** Cancels watches and rejects later calls. In-flight calls continue. */
   close(): void {
     this.#isClosed = true;
-    for (const cancel of this.#cancelCallbacks) cancel(userClosedError());
+    for (const hold of this.#holds.open) hold.onDenied(userClosedError());
   }
 
   /** Audits the error if it is a denial, and returns it. */

@@ -24,13 +24,14 @@ interface LimitedPrefix {
   readonly end: Uint8Array | undefined;
 }
 
-interface CountedWatch {
+export interface CountedWatch {
   readonly caller: Caller;
   readonly required: readonly RequiredPermission[];
+  /** Set by the limiter. */
   limits: readonly UsageLimit[];
 }
 
-const NO_LIMITS: readonly UsageLimit[] = [];
+export const NO_LIMITS: readonly UsageLimit[] = [];
 
 export class UserRateLimiter {
   readonly #authCache: { readonly authStore: AuthStore };
@@ -87,20 +88,21 @@ export class UserRateLimiter {
     return undefined;
   }
 
-  /** Counts a watch, or throws OVERLOADED. Returns a function that must be called when the watch ends. */
-  countWatch(caller: Caller, required: readonly RequiredPermission[]): () => void {
+  /** Counts a watch until removeWatch(), or throws OVERLOADED. */
+  addWatch(watch: CountedWatch): void {
     this.syncLimits();
-    const watch = { caller, required, limits: this.isActive ? this.#findLimits(caller, required) : NO_LIMITS };
-    const release = (): void => {
-      if (this.#watches.delete(watch)) for (const limit of watch.limits) this.meters.addWatches(limit, -1);
-    };
+    if (this.isActive) watch.limits = this.#findLimits(watch.caller, watch.required);
     // Increment before checking, so that two threads cannot both take the last slot.
     this.#watches.add(watch);
     for (const limit of watch.limits) this.meters.addWatches(limit, 1);
     const exceeded = watch.limits.find((limit) => this.meters.watches(limit) > (limit.values.maxWatches ?? Infinity));
-    if (exceeded === undefined) return release;
-    release();
+    if (exceeded === undefined) return;
+    this.removeWatch(watch);
     throw watchLimitError(exceeded.of, exceeded.values.maxWatches!);
+  }
+
+  removeWatch(watch: CountedWatch): void {
+    if (this.#watches.delete(watch)) for (const limit of watch.limits) this.meters.addWatches(limit, -1);
   }
 
   /** Adds this member's usage counts. For a remote client, limits arrive with their usage or not at all. */

@@ -1,5 +1,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
+import { MessageChannel, receiveMessageOnPort } from "node:worker_threads";
 import type { FromNode, ToNode } from "../../protocol/messages.ts";
 import { createMailboxMemory, Mailbox, MAILBOX_BYTES_MAX } from "./mailbox.ts";
 
@@ -80,4 +81,31 @@ test("calls and responses round-trip in order, and refer to no shared memory", (
   assert.deepEqual(taken, messages);
   for (const value of taken.flatMap((message) => Object.values(message) as unknown[]))
     if (value instanceof Uint8Array) assert.ok(value.buffer instanceof ArrayBuffer);
+});
+
+test("a burst of watches and of their responses is posted as one buffer, and arrives intact", (context) => {
+  const [sender, receiver] = createPair<ToNode | FromNode>();
+  const { port1, port2 } = new MessageChannel();
+  context.after(() => port1.close());
+  const ends = [undefined, new Uint8Array(0), Uint8Array.of(9, 9)];
+  const messages = Array.from({ length: 240 }, (_, call): readonly (ToNode | FromNode)[] => [
+    {
+      kind: "watch",
+      call,
+      interval: { start: new Uint8Array(call % 4).fill(1), end: ends[(call >> 4) % 3] },
+      fromRevision: call % 5 === 0 ? undefined : 2 ** 52 + call,
+      initial: (call & 1) === 0,
+      prevKv: (call & 2) === 0,
+      ifCompacted: (call & 4) === 0 ? "throw" : "reset",
+      only: ([undefined, "puts", "deletes"] as const)[call % 3],
+      progressMs: (call & 8) === 0 ? 0.5 : Infinity,
+      creditBytes: 100 - call,
+    },
+    { kind: "watchCreated", call, revision: 7 },
+  ]).flat();
+  assert.equal(sender.post(port1, [...messages, { kind: "cancel", call: 1 }]), false);
+  assert.equal(sender.post(port1, messages), true);
+  const posted: unknown = receiveMessageOnPort(port2)?.message;
+  assert.ok(posted instanceof ArrayBuffer);
+  assert.deepEqual(receiver.receive(posted), messages);
 });

@@ -15,7 +15,7 @@ import { threadHeapLimits } from "../../host/memory/node-memory.ts";
 import type { NodeOptions } from "../context/node-options.ts";
 import { checkThreadFile, diskThreadFile, nodeThreadFile } from "../../thread-files.ts";
 import { VERSION } from "../../version.ts";
-import { createMailboxMemory, Mailbox, MAILBOX_FILLED } from "./mailbox.ts";
+import { createMailboxMemory, Mailbox, type Posted } from "./mailbox.ts";
 import type { ProcessListenerOptions } from "./process-listener.ts";
 import type { AttachRequest, ListenerRequest, StandbyStart, WorkerStart } from "./worker.ts";
 import { resolverEnvironment } from "../../host/threads/node-package-resolver.ts";
@@ -54,13 +54,10 @@ export function openNodeThread(
   worker.on("error", (error) => (reason = String(error))).on("exit", () => onExit?.(reason));
   return {
     post: (messages: readonly ToNode[]) => {
-      if (calls.put(messages)) worker.postMessage(MAILBOX_FILLED, []);
-      else worker.postMessage(messages, getTransferList(messages));
+      if (!calls.post(worker, messages)) worker.postMessage(messages, getTransferList(messages));
     },
     onMessages: (receive) => {
-      worker.on("message", (message: readonly FromNode[] | typeof MAILBOX_FILLED) =>
-        receive(message === MAILBOX_FILLED ? responses.take() : message),
-      );
+      worker.on("message", (posted: Posted<FromNode>) => receive(responses.receive(posted)));
     },
     onExit: (callback) => {
       onExit = callback;

@@ -10,7 +10,7 @@ import { preloadDiskThread } from "../../storage/thread/disk-thread.ts";
 import { asEngineError, toWire } from "../../errors.ts";
 import { Attachments, type AttachmentPort } from "./attachments.ts";
 import { ProcessListener, type ProcessListenerOptions } from "./process-listener.ts";
-import { Mailbox, MAILBOX_FILLED } from "./mailbox.ts";
+import { Mailbox, MAILBOX_FILLED, type Posted } from "./mailbox.ts";
 import type { FromNode, ToNode } from "../../protocol/messages.ts";
 import { getResponseBytes } from "../../protocol/call-table.ts";
 import type { NodeOptions } from "../context/node-options.ts";
@@ -71,7 +71,7 @@ function runNode(port: MessagePort, start: WorkerStart, standbyDisk?: StandbyThr
   let responses: Mailbox<FromNode> | undefined;
   let node: Node | undefined;
   const attachments = new Attachments({
-    hostPort: createAttachmentPort(port, (messages) => responses?.put(messages) === true),
+    hostPort: createAttachmentPort(port, (messages) => responses?.post(port, messages) === true),
     receive: (messages) => node?.receive(messages),
   });
   /** "opened" waits for the listener, so that other processes can attach as soon as Engine.open has resolved. */
@@ -98,8 +98,8 @@ function runNode(port: MessagePort, start: WorkerStart, standbyDisk?: StandbyThr
       const notifyHost = (message: FromNode): void => port.postMessage([message], []);
       const processes = listener && new ProcessListener(listener, { attachments, revision: () => opened.revision, notifyHost });
       deliver(opening);
-      port.on("message", (message: readonly ToNode[] | AttachRequest | ListenerRequest | typeof MAILBOX_FILLED) => {
-        if (message === MAILBOX_FILLED) opened.receive(calls.take());
+      port.on("message", (message: Posted<ToNode> | AttachRequest | ListenerRequest) => {
+        if (message === MAILBOX_FILLED || message instanceof ArrayBuffer) opened.receive(calls.receive(message));
         else if ("attach" in message) attach(attachments, message.attach);
         else if ("processes" in message) {
           if (message.processes === "accept") processes?.accept();
@@ -126,11 +126,11 @@ function attach(attachments: Attachments, attachedPort: MessagePort): void {
   attachedPort.once("close", () => attachment?.detach());
 }
 
-/** `putInMailbox` returns true if a mailbox to that thread accepted the messages. */
-function createAttachmentPort(to: MessagePort, putInMailbox?: (messages: readonly FromNode[]) => boolean): AttachmentPort {
+/** `tryPacked` returns true if it has posted the messages. */
+function createAttachmentPort(to: MessagePort, tryPacked?: (messages: readonly FromNode[]) => boolean): AttachmentPort {
   return {
     post: (messages, thread, transferTo) => {
-      if (putInMailbox?.(messages) === true) return to.postMessage(MAILBOX_FILLED, []);
+      if (tryPacked?.(messages) === true) return;
       const transfer = new Set<ArrayBuffer>();
       for (const message of messages) {
         const bytes = getResponseBytes(message);

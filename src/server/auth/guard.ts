@@ -214,13 +214,14 @@ export class Guard {
       timer?.cancel();
       timer = clock.setTimer(Math.max(0, Math.min(graceMs, expiresAtMs - clock.wallNow())), () => abort(error));
     };
-    const release = this.#rule.mode === "continuous" ? this.#authCache.track(caller, required, onDenied) : undefined;
+    const tracked = { caller, required, onDenied };
+    if (this.#rule.mode === "continuous") this.#authCache.track(tracked);
     if (expiresAtMs !== Infinity) {
       timer = clock.setTimer(Math.min(TIMER_MS_MAX, expiresAtMs - clock.wallNow()), () => abort(etcdError("tokenExpired")));
       timer.unref?.();
     }
     void call.ended.then(() => {
-      release?.();
+      this.#authCache.untrack(tracked);
       releaseWatch?.();
       timer?.cancel();
     });
@@ -240,8 +241,11 @@ export class Guard {
 
   /** Throws if the user or a prefix has reached its watch limit. */
   #countWatch(caller: Caller, required: Permissions): () => void {
+    const { rateLimiter } = this.#authCache;
+    const watch = { caller, required, limits: [] };
     try {
-      return this.#authCache.rateLimiter.countWatch(caller, required);
+      rateLimiter.addWatch(watch);
+      return () => rateLimiter.removeWatch(watch);
     } catch (error) {
       throw this.#toWireError(error);
     }

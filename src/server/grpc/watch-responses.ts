@@ -10,7 +10,8 @@ import { FLAG_EVENT_DELETE, FLAG_EVENT_PREV_KV } from "../../core/kv/watches/eve
 import type { PackedEvents } from "./backend.ts";
 import { packedEnd, protoKvBytes, writePackedKv, checkFilled, delimitedBytes, writeTagged } from "./kv-responses.ts";
 import { WATCH_FRAGMENT_BYTES_MAX } from "../limits.ts";
-import { encodeProto } from "../../wire/codec/message-codec.ts";
+import { EMPTY_BYTES } from "../../core/bytes.ts";
+import { varint64Bytes, writeVarint64 } from "../../core/varint.ts";
 import { ProtoReader } from "../../wire/codec/proto-reader.ts";
 
 /**
@@ -18,6 +19,7 @@ import { ProtoReader } from "../../wire/codec/proto-reader.ts";
  * fields, it fits in one HTTP/2 frame.
  */
 const WATCH_COALESCE_BYTES_MAX = 16_200;
+const WATCH_ID_TAG = 0x10;
 /** The encoded `fragment` field, which indicates that the revision continues in the next response. */
 export const FRAGMENT_FIELD: Uint8Array = Uint8Array.of(0x38, 1);
 
@@ -75,8 +77,13 @@ export function createEventBatch(
 
 /** Encodes the field watch_id. It is empty for 0. */
 export function watchIdField(id: string): Uint8Array {
-  // Copy, so that a watch does not pin the encoder's buffer.
-  return new Uint8Array(encodeProto("etcdserverpb.WatchResponse", { watch_id: id }));
+  const high = Number.parseInt(id.slice(0, 8), 16);
+  const low = Number.parseInt(id.slice(8), 16);
+  if (high === 0 && low === 0) return EMPTY_BYTES;
+  const field = new Uint8Array(1 + varint64Bytes(high, low));
+  field[0] = WATCH_ID_TAG;
+  writeVarint64(field, 1, high, low);
+  return field;
 }
 
 /**

@@ -40,7 +40,7 @@ import type { TraceSpan } from "../../host/telemetry/tracing.ts";
 import { startRpcSpan } from "../rpc-spans.ts";
 import { FeedSubscription } from "../../client/watches/feed-subscriber.ts";
 import type { WatchReader, WatchSpec, WatchFeed } from "../../client/watches/feed.ts";
-import type { WatchPermissions } from "../../client/watches/watch-authorization.ts";
+import type { PermissionHold, WatchPermissions } from "../../client/watches/watch-authorization.ts";
 import type { LocalWatches } from "../../client/watches/watches.ts";
 import { WATCH_MESSAGE_OVERHEAD_BYTES } from "../../core/limits.ts";
 
@@ -96,7 +96,7 @@ export class RemoteStream {
   readonly #options: RemoteStreamOptions;
   readonly #engine: EngineInternals;
   readonly #userCalls: UserCalls;
-  readonly #stopAuthTracking: () => void;
+  readonly #authentication: PermissionHold;
   readonly #limits: MemberLimits;
   /** Both maps are keyed by the client's IDs. */
   readonly #calls = new Map<CallId, RelayedCall>();
@@ -130,8 +130,10 @@ export class RemoteStream {
     this.#userCalls = new UserCalls(options.engine.context, options.engine.authCache, options.caller);
     // Notify an idle client of an invalid token immediately, so that it reauthenticates before its
     // next call.
-    this.#stopAuthTracking = this.#userCalls.track(REQUIRES_USER, (error) => {
-      if (error.code === "UNAUTHENTICATED") this.#fail(STREAM_CALL_ID, error);
+    this.#authentication = this.#userCalls.trackStream(REQUIRES_USER, {
+      onDenied: (error) => {
+        if (error.code === "UNAUTHENTICATED") this.#fail(STREAM_CALL_ID, error);
+      },
     });
     const { maxRequestBytes, maxTxnOps, maxResponseBytes, minKeepAliveTtlMs, electionTimeoutMs } =
       options.engine.context.settings;
@@ -475,7 +477,7 @@ export class RemoteStream {
   /** Must be called when the stream has ended. */
   close(): void {
     this.#closeController.abort();
-    this.#stopAuthTracking();
+    this.#authentication.release();
     this.#deferredReads.clear();
     for (const id of [...this.#calls.keys(), ...this.#watches.keys(), ...this.#pinnedWrites.keys()]) this.#cancel(id);
     assert(

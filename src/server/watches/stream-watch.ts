@@ -22,11 +22,7 @@ import type { ServiceContext } from "../grpc/service-context.ts";
 
 export type CreateRequest = ProtoMessage<"etcdserverpb.WatchCreateRequest">;
 
-/** A request's watch and, once known, its response. */
-export interface Creation {
-  readonly watch: StreamWatch | undefined;
-  response: MessageInit<"etcdserverpb.WatchResponse"> | undefined;
-}
+export type ResponseInit = MessageInit<"etcdserverpb.WatchResponse">;
 
 /** A watch's interface to its stream. `WatchStream` documents the members. */
 export interface ParentStream {
@@ -47,13 +43,14 @@ export interface ParentStream {
 export class StreamWatch implements WatchReader {
   readonly isBatching = true;
   readonly id: string;
-  readonly creation: Creation = { watch: this, response: undefined };
+  /** The response to the create request, from when it is known until it is sent. */
+  pendingResponse: ResponseInit | undefined = undefined;
   readonly startRevision: number;
   readonly wantsProgress: boolean;
   readonly #stream: ParentStream;
-  readonly #idField: Uint8Array;
-  /** The encoded watch ID field followed by the fragment flag, if the client accepts fragments. */
-  readonly #idAndFragment: Uint8Array | undefined;
+  /** Encoded for the first event, which many watches never get. */
+  #encodedId: Uint8Array | undefined = undefined;
+  readonly #acceptsFragments: boolean;
   readonly #filtersAllEvents: boolean;
   readonly subscription: FeedSubscription;
   /** The large revision that is being measured or sent. */
@@ -75,8 +72,7 @@ export class StreamWatch implements WatchReader {
     this.coveredRevision = startRevision;
     this.wantsProgress = wantsProgress;
     this.#stream = stream;
-    this.#idField = watchIdField(id);
-    this.#idAndFragment = request.fragment ? Buffer.concat([this.#idField, FRAGMENT_FIELD]) : undefined;
+    this.#acceptsFragments = request.fragment;
     const noPuts = request.filters.includes(0);
     const noDeletes = request.filters.includes(1);
     this.#filtersAllEvents = noPuts && noDeletes;
@@ -93,6 +89,15 @@ export class StreamWatch implements WatchReader {
     this.subscription = new FeedSubscription(backend.internals.watches, spec, this, stream.permissions);
   }
 
+  /** Whether the response to the create request is known. */
+  get isResolved(): boolean {
+    return this.#isCreatedSent || this.pendingResponse !== undefined;
+  }
+
+  get #idField(): Uint8Array {
+    return (this.#encodedId ??= watchIdField(this.id));
+  }
+
   close(): void {
     this.#isOpen = false;
     this.subscription.close();
@@ -104,6 +109,7 @@ export class StreamWatch implements WatchReader {
   /** Must be called once the created response has been sent. Events may be sent only after that. */
   onCreatedSent(): void {
     this.#isCreatedSent = true;
+    this.pendingResponse = undefined;
     this.wake();
   }
 
@@ -175,7 +181,7 @@ export class StreamWatch implements WatchReader {
     }
     if (feed.mayGrow && bytes <= WATCH_WHOLE_REVISION_BYTES_MAX) return position;
     if (feed.key !== undefined) return NEEDS_PRIVATE_FEED;
-    if (this.#idAndFragment !== undefined) {
+    if (this.#acceptsFragments) {
       this.#send(createEventBatch(parts, { next: feed.head, isFull: true }));
       return feed.head;
     }
@@ -214,12 +220,12 @@ export class StreamWatch implements WatchReader {
   #send(batch: EventBatch): void {
     this.coveredRevision = batch.revision;
     const header = (batch.header ??= this.#stream.context.headerEncoder.encode(batch.revision));
-    const idAndFragment = this.#idAndFragment;
-    if (idAndFragment === undefined || (batch.encoded.length <= WATCH_FRAGMENT_BYTES_MAX && !batch.more)) {
+    if (!this.#acceptsFragments || (batch.encoded.length <= WATCH_FRAGMENT_BYTES_MAX && !batch.more)) {
       this.#stream.sendParts(header, this.#idField, batch.encoded);
       return;
     }
     const fragments = splitIntoFragments(batch.encoded);
+    const idAndFragment = Buffer.concat([this.#idField, FRAGMENT_FIELD]);
     const last = fragments.length - 1;
     for (let i = 0; i <= last; i++) {
       const hasMore = i < last || batch.more;
@@ -238,7 +244,7 @@ export class StreamWatch implements WatchReader {
   onEnd(error: unknown): void {
     if (EngineError.is(error, "UNAUTHENTICATED") || EngineError.is(error, "PERMISSION_DENIED"))
       return this.#stream.onDenied(this, formatCancelReason(error));
-    const isRejection = this.creation.response === undefined && EngineError.is(error, "OVERLOADED");
+    const isRejection = !this.isResolved && EngineError.is(error, "OVERLOADED");
     if (isRejection) this.#stream.onDenied(this, ETCD_ERRORS.tooManyRequests[1]);
     else this.#stream.fail(error);
   }

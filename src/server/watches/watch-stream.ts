@@ -3,17 +3,17 @@
  * watch's first event. Each watch receives complete revisions in order. Events are not buffered
  * here for a slow client: its watches (stream-watch.ts) pause until it reads again.
  */
-import { compareBytes } from "../../core/bytes.ts";
+import { compareBytes, wordsToHex } from "../../core/bytes.ts";
 import { truncateBounds } from "../../core/kv/limit-checks.ts";
 import type { Timer } from "../../host/time/clock.ts";
 import { LongMessage } from "../../rpc/index.ts";
 import { assert } from "../../core/assert.ts";
 import { ETCD_ERRORS, etcdError, toWireError } from "../grpc/etcd-errors.ts";
 import type { ServiceDuplex } from "../grpc/handlers.ts";
-import { NO_ID, type ProtoMessage, type MessageInit } from "../../wire/schema/messages.ts";
+import { NO_ID, type ProtoMessage } from "../../wire/schema/messages.ts";
 import type { ServiceContext } from "../grpc/service-context.ts";
 import type { LargeRevision } from "../grpc/large-revision.ts";
-import { StreamWatch, type CreateRequest, type Creation, type ParentStream } from "./stream-watch.ts";
+import { StreamWatch, type CreateRequest, type ParentStream, type ResponseInit } from "./stream-watch.ts";
 import type { Caller } from "../../core/kv/auth/caller.ts";
 import type { WatchPermissions } from "../../client/watches/watch-authorization.ts";
 import { isOpenEnd, readInterval } from "../services/kv-requests.ts";
@@ -43,7 +43,6 @@ const WATCH_NO_LEADER_TIMEOUT_MS = 3_000;
 const WATCH_QUEUE_TRIM_THRESHOLD = 1_024;
 
 type WireWatchRequest = ProtoMessage<"etcdserverpb.WatchRequest">;
-type ResponseInit = MessageInit<"etcdserverpb.WatchResponse">;
 export type WatchCall = ServiceDuplex<"etcdserverpb.WatchRequest", "etcdserverpb.WatchResponse">;
 
 /** Watch ID -1, which refers to no watch. */
@@ -61,8 +60,8 @@ export class WatchStream implements ParentStream {
    * them too. They count against the watch limit.
    */
   readonly #serverCanceledIds = new Set<string>();
-  /** Unsent responses to creations and other requests, in request order. */
-  #responseQueue: Creation[] = [];
+  /** Unsent responses to creations and other requests, in request order. A watch stands for its created response. */
+  #responseQueue: (StreamWatch | ResponseInit)[] = [];
   /** Number of leading entries in that queue that have been sent. */
   #sentCount = 0;
   #nextId = 0;
@@ -124,8 +123,8 @@ export class WatchStream implements ParentStream {
   }
 
   #create(request: CreateRequest): void {
-    const key = request.key.length === 0 ? SMALLEST_KEY : Uint8Array.from(request.key);
-    const rangeEnd = Uint8Array.from(request.range_end);
+    const key = request.key.length === 0 ? SMALLEST_KEY : new Uint8Array(request.key);
+    const rangeEnd = new Uint8Array(request.range_end);
     if (request.start_revision < 0) return this.#respond(this.#rejection(ETCD_ERRORS.compacted[1]));
     if (rangeEnd.length > 0 && !isOpenEnd(rangeEnd) && compareBytes(key, rangeEnd) >= 0)
       return this.#respond(this.#rejection("mvcc: watcher range is empty"));
@@ -136,7 +135,7 @@ export class WatchStream implements ParentStream {
     const id = request.watch_id === NO_ID ? this.#newId() : request.watch_id;
     const watch = new StreamWatch(this, id, request, truncateBounds(readInterval(key, rangeEnd)));
     this.#watches.set(id, watch);
-    this.#responseQueue.push(watch.creation);
+    this.#responseQueue.push(watch);
     watch.subscription.open();
     if (this.#progressRequest === undefined) return;
     // The pending progress response must also hold for this watch, which may start in the past.
@@ -146,7 +145,8 @@ export class WatchStream implements ParentStream {
 
   #newId(): string {
     for (;;) {
-      const id = (this.#nextId++).toString(16).padStart(16, "0");
+      const number = this.#nextId++;
+      const id = wordsToHex(Math.floor(number / 2 ** 32), number >>> 0);
       if (!this.#isIdInUse(id)) return id;
     }
   }
@@ -158,7 +158,7 @@ export class WatchStream implements ParentStream {
 
   /** Queues a response behind those of earlier requests. */
   #respond(response: ResponseInit): void {
-    this.#responseQueue.push({ watch: undefined, response });
+    this.#responseQueue.push(response);
     this.#flushResponses();
   }
 
@@ -168,8 +168,8 @@ export class WatchStream implements ParentStream {
 
   /** Called when the watch is registered at this revision, or has ended before that. */
   onCreated(watch: StreamWatch, revision: number): void {
-    if (watch.creation.response !== undefined) return;
-    watch.creation.response = { header: this.context.header(revision), watch_id: watch.id, created: true };
+    if (watch.isResolved) return;
+    watch.pendingResponse = { header: this.context.header(revision), watch_id: watch.id, created: true };
     this.#flushResponses();
   }
 
@@ -177,10 +177,11 @@ export class WatchStream implements ParentStream {
   #flushResponses(): void {
     const queue = this.#responseQueue;
     for (; this.#sentCount < queue.length; this.#sentCount++) {
-      const { watch, response } = queue[this.#sentCount]!;
+      const entry = queue[this.#sentCount]!;
+      const response = entry instanceof StreamWatch ? entry.pendingResponse : entry;
       if (response === undefined) break;
       this.send(response);
-      watch?.onCreatedSent();
+      if (entry instanceof StreamWatch) entry.onCreatedSent();
     }
     if (this.#sentCount < queue.length && this.#sentCount < WATCH_QUEUE_TRIM_THRESHOLD) return;
     this.#responseQueue = queue.slice(this.#sentCount);
@@ -207,8 +208,8 @@ export class WatchStream implements ParentStream {
 
   /** Called when the watch is rejected, or loses its permission. The stream's other watches continue. */
   onDenied(watch: StreamWatch, reason: string): void {
-    const isCreated = watch.creation.response !== undefined;
-    watch.creation.response ??= this.#rejection(reason);
+    const isCreated = watch.isResolved;
+    if (!isCreated) watch.pendingResponse = this.#rejection(reason);
     this.#removeWatch(watch.id);
     if (!isCreated) return this.#flushResponses();
     this.#serverCanceledIds.add(watch.id);

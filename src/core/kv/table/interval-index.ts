@@ -116,7 +116,9 @@ function adjustFilter(filter: Uint16Array, key: Uint8Array, delta: 1 | -1): void
 export function isSingleKey(interval: KeyInterval): boolean {
   const { start, end } = interval;
   if (end === undefined || start.length === 0 || end.length !== start.length + 1 || end[start.length] !== 0) return false;
-  return compareBytes(start, end.subarray(0, start.length)) === 0;
+  // A view of a short array would move its bytes off the heap.
+  for (let i = 0; i < start.length; i++) if (start[i] !== end[i]) return false;
+  return true;
 }
 
 function compareEnds(left: Uint8Array | undefined, right: Uint8Array | undefined): number {
@@ -174,9 +176,12 @@ function balance<T>(node: TreeNode<T>): TreeNode<T> {
 
 function insertNode<T>(root: TreeNode<T> | undefined, node: TreeNode<T>): TreeNode<T> {
   if (root === undefined) return node;
-  if (compareIntervals(node.interval, root.interval) < 0) root.left = insertNode(root.left, node);
-  else root.right = insertNode(root.right, node);
-  return balance(root);
+  if (compareEnds(node.maxEnd, root.maxEnd) > 0) root.maxEnd = node.maxEnd;
+  const isLeft = compareIntervals(node.interval, root.interval) < 0;
+  const child = insertNode(isLeft ? root.left : root.right, node);
+  if (isLeft) root.left = child;
+  else root.right = child;
+  return child.height < root.height ? root : balance(root);
 }
 
 function removeNode<T>(root: TreeNode<T> | undefined, interval: KeyInterval): TreeNode<T> | undefined {

@@ -15,6 +15,7 @@
  */
 import { assert } from "../../assert.ts";
 import { ByteWriter } from "../../bytes.ts";
+import { CompactSet } from "../../compact-set.ts";
 import { IntervalIndex } from "../table/interval-index.ts";
 import type { KvMachine } from "../machine/machine.ts";
 import type { RecordRef } from "../table/table.ts";
@@ -44,8 +45,8 @@ export class WatchCohort {
   readonly #machine: KvMachine;
   readonly #sink: CohortSink;
   readonly #limits: PartLimits;
-  readonly #index: IntervalIndex<Set<Watcher>> = new IntervalIndex();
-  readonly #matches: Set<Watcher>[] = [];
+  readonly #index: IntervalIndex<CompactSet<Watcher>> = new IntervalIndex();
+  readonly #matches: CompactSet<Watcher>[] = [];
   /** The empty parts, for members with and without previous key-value pairs. */
   #emptyPartWithPrevious = createPart(undefined, -1, 0);
   #emptyPart = createPart(undefined, -1, 0);
@@ -120,9 +121,9 @@ export class WatchCohort {
     const canJoin =
       nextRevision >= this.boundary || (nextRevision === this.#activeRevision && watcher.startPosition >= this.#position);
     assert(watcher.cohort === undefined && canJoin, "a joining watcher must not need events that the cohort has passed");
-    const sameInterval = this.#index.get(interval);
-    if (sameInterval === undefined) this.#index.add(interval, new Set([watcher]));
-    else sameInterval.add(watcher);
+    const sameInterval = this.#index.get(interval) ?? new CompactSet();
+    if (sameInterval.size === 0) this.#index.add(interval, sameInterval);
+    sameInterval.add(watcher);
     watcher.cohort = this;
     this.members.add(watcher);
   }
@@ -202,7 +203,7 @@ export class WatchCohort {
     const isDeletion = table.version(ref) === 0;
     let cost = 0;
     for (const sameInterval of matches) {
-      for (const member of sameInterval) {
+      for (const member of sameInterval.values()) {
         const { only } = member.request;
         if (member.nextRevision > this.#activeRevision || this.#position < member.startPosition) continue;
         if (only !== undefined && (only === "deletes") !== isDeletion) continue;
