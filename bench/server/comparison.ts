@@ -93,3 +93,9 @@ export function formatResultRow({ name, against, max, min }: RowHeading, rounds:
   ];
   return `| ${cells.join(" | ")} |`;
 }
+
+/** Returns the CPU time of this process's children that have exited. The kernel counts it in hundredths of a second. */
+export function childrenCpuMs(): number {
+  const fields = readFileSync("/proc/self/stat", "latin1").split(") ").at(-1)!.split(" ");
+  return 10 * (Number(fields[13]) + Number(fields[14]));
+}

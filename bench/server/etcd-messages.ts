@@ -52,8 +52,8 @@ export function getRequest(key: string, serializable: boolean): Uint8Array {
 }
 
 /** Returns a WatchRequest that creates a watch on one key. */
-export function watchRequest(key: string): Uint8Array {
-  return encodeProto("etcdserverpb.WatchRequest", { create_request: { key: text(key) } });
+export function watchRequest(key: string, rangeEnd = ""): Uint8Array {
+  return encodeProto("etcdserverpb.WatchRequest", { create_request: { key: text(key), range_end: text(rangeEnd) } });
 }
 
 /**

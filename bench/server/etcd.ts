@@ -24,12 +24,13 @@ import {
 import { canRun, findEtcd, createBuildSide, getSideVersion, type Side } from "./bench-cluster.ts";
 import { measureFootprint, warmCache } from "./footprint.ts";
 import { measureLoads } from "./loads.ts";
-import { measureMigration, SNAPSHOT_TOOLS } from "./migration.ts";
+import { measureMigration, measureSnapshotCpu, SNAPSHOT_TOOLS } from "./migration.ts";
 import { measureCliGet, measureWatchOpening } from "./small-calls.ts";
 import { ROOT, repoPath } from "../../test/support/paths.ts";
 
 /** Row names for --only. `more` covers additional workloads, which --quick skips. */
-const ROWS = "put1 put3 embedded paced start restart new memory kubernetes puts gets watchers open cli snapshot more".split(" ");
+const ROWS =
+  "put1 put3 embedded paced start restart new memory kubernetes puts gets watchers open cli snapshotcpu snapshot more".split(" ");
 
 const { values: flags } = parseArgs({
   options: {
@@ -85,9 +86,11 @@ async function compare(directory: string, etcd: Side): Promise<void> {
   await measureFootprint(comparison);
   if (comparison.isSelected("open")) await measureWatchOpening(comparison);
   if (comparison.isSelected("cli")) await measureCliGet(comparison);
-  if (!comparison.isSelected("snapshot")) return;
-  if (SNAPSHOT_TOOLS.every((tool) => canRun(tool, "version"))) await measureMigration(comparison);
-  else print("\nskipped snapshot: requires etcdctl and etcdutl on the PATH, or in NEWEST_ETCDCTL and NEWEST_ETCDUTL");
+  for (const [row, measure] of Object.entries({ snapshotcpu: measureSnapshotCpu, snapshot: measureMigration })) {
+    if (!comparison.isSelected(row)) continue;
+    if (SNAPSHOT_TOOLS.every((tool) => canRun(tool, "version"))) await measure(comparison);
+    else print(`\nskipped ${row}: requires etcdctl and etcdutl on the PATH, or in NEWEST_ETCDCTL and NEWEST_ETCDUTL`);
+  }
 }
 
 const unknownRow = selectedRows.find((row) => !ROWS.includes(row));

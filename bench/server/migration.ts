@@ -1,4 +1,4 @@
-/** Benchmarks saving and restoring a snapshot. Both sides restore the same file, which d-engine wrote. */
+/** Benchmarks saving and restoring a snapshot: the CPU time for a small one, and the duration for a large one. */
 import { execFile, execFileSync } from "node:child_process";
 import { randomBytes } from "node:crypto";
 import { createWriteStream, rmSync, statSync } from "node:fs";
@@ -8,14 +8,16 @@ import { promisify } from "node:util";
 import { Engine } from "d-engine";
 import { CLI } from "../../test/support/paths.ts";
 import { BenchCluster, type Side } from "./bench-cluster.ts";
-import { measureInterleaved, type Comparison, type Rounds } from "./comparison.ts";
-import { getRequest, parseKeyVersion, RANGE } from "./etcd-messages.ts";
+import { childrenCpuMs, measureInterleaved, type Comparison, type Rounds } from "./comparison.ts";
+import { getRequest, parseKeyVersion, PUT, putRequest, RANGE } from "./etcd-messages.ts";
 
 // oxlint-disable-next-line node/no-process-env -- scripts/install-peers.sh provides these
 const { NEWEST_ETCDCTL = "etcdctl", NEWEST_ETCDUTL = "etcdutl" } = process.env;
 
 /** The programs that these rows need in addition to etcd. */
 export const SNAPSHOT_TOOLS: readonly string[] = [NEWEST_ETCDCTL, NEWEST_ETCDUTL];
+
+const SMALL_SNAPSHOT_KEYS = 100_000;
 
 const run = promisify(execFile);
 const keyAt = (number: number): string => `key/${String(number).padStart(8, "0")}`;
@@ -33,11 +35,10 @@ async function createSnapshot(file: string, keys: number): Promise<void> {
   await engine.close();
 }
 
-function restore({ name, program }: Side, file: string, dataDir: string, cluster: string): void {
-  const args = ["snapshot", "restore", file, "--data-dir", dataDir, "--name", "n1", "--initial-cluster", cluster];
-  args.push("--initial-advertise-peer-urls", cluster.slice("n1=".length));
+function restore({ name, program }: Side, file: string, dataDir: string, flags: readonly string[] = []): void {
+  const args = ["snapshot", "restore", file, "--data-dir", dataDir, ...flags];
   if (name === "etcd") execFileSync(NEWEST_ETCDUTL, args, { stdio: "pipe" });
-  else execFileSync(process.execPath, [program, ...args, "--bump-revision", "0"], { stdio: "pipe" });
+  else execFileSync(process.execPath, [program, ...args], { stdio: "pipe" });
 }
 
 /** Returns the duration in milliseconds. */
@@ -49,6 +50,40 @@ async function save({ address }: BenchCluster, file: string): Promise<number> {
   return durationMs;
 }
 
+/** Each side saves the keys that it was sent, and restores its own file with its default flags. */
+export async function measureSnapshotCpu({ sides, directory, quick, report }: Comparison): Promise<void> {
+  const file = path.join(directory, "small.db");
+  const dataDir = path.join(directory, "restored");
+  const value = randomBytes(100);
+  const restoreMs: Rounds = {};
+  const targets = sides.map((side) => ({ side }));
+  const saveMs = await measureInterleaved(targets, quick ? 1 : 3, async ({ side }) => {
+    const serverMs = await BenchCluster.with(side, { members: 1, directory }, async (cluster) => {
+      let next = 0;
+      await cluster.withClient(async (client) => {
+        const writer = async (): Promise<void> => {
+          while (next < SMALL_SNAPSHOT_KEYS) await client.unary(PUT, putRequest(keyAt(next++), value));
+        };
+        // A first save, of few keys, loads the server's code.
+        await client.unary(PUT, putRequest(keyAt(next++), value));
+        await save(cluster, file);
+        await Promise.all(Array.from({ length: 500 }, writer));
+      });
+      const before = cluster.cpuMs();
+      await run(NEWEST_ETCDCTL, ["--endpoints", cluster.address, "snapshot", "save", file]);
+      return cluster.cpuMs() - before;
+    });
+    const before = childrenCpuMs();
+    restore(side, file, dataDir);
+    (restoreMs[side.name] ??= []).push(childrenCpuMs() - before);
+    rmSync(dataDir, { recursive: true });
+    return serverMs;
+  });
+  report({ name: "ms of the server's CPU time to save 100,000 keys of 100 bytes", against: "etcd", max: 1.5 }, saveMs);
+  report({ name: "ms of CPU time for the command that restores those keys", against: "etcd", max: 5 }, restoreMs);
+}
+
+/** Both sides restore the same file, which d-engine wrote. */
 export async function measureMigration({ sides, directory, quick, report }: Comparison): Promise<void> {
   const keys = quick ? 200_000 : 1_000_000;
   const file = path.join(directory, "original.db");
@@ -68,7 +103,8 @@ export async function measureMigration({ sides, directory, quick, report }: Comp
       const startedAt = performance.now();
       const prepare = (dataDir: string, list: string): void => {
         const calledAt = performance.now();
-        restore(side, file, dataDir, list);
+        const member = ["--name", "n1", "--initial-cluster", list, "--initial-advertise-peer-urls", list.slice("n1=".length)];
+        restore(side, file, dataDir, [...member, "--bump-revision", "0"]);
         (commandMs[side.name] ??= []).push(performance.now() - calledAt);
       };
       const cluster = await BenchCluster.start(side, { members: 1, directory, prepare });

@@ -1,8 +1,7 @@
 /** Benchmarks two calls whose cost is all overhead: opening a watch, and one run of the CLI. */
 import { execFileSync } from "node:child_process";
-import { readFileSync } from "node:fs";
 import { BenchCluster } from "./bench-cluster.ts";
-import { measureInterleaved, type Comparison, type Rounds } from "./comparison.ts";
+import { childrenCpuMs, measureInterleaved, type Comparison, type Rounds } from "./comparison.ts";
 import { PUT, putRequest, VALUE, WATCH, watchRequest } from "./etcd-messages.ts";
 
 const WATCHES = 10_000;
@@ -17,10 +16,10 @@ export async function measureWatchOpening({ sides, directory, quick, report }: C
         const call = client.stream(WATCH);
         const responses = call[Symbol.asyncIterator]();
         const open = async (prefix: string, count: number): Promise<void> => {
-          for (let index = 0; index < count; index++) call.send(watchRequest(`${prefix}/${index}`));
+          for (let index = 0; index < count; index++) call.send(watchRequest(`${prefix}/${index}/`, `${prefix}/${index}0`));
           for (let index = 0; index < count; index++) await responses.next();
         };
-        await open("warm", 100);
+        await open("warm", 1_000);
         const before = { mb: cluster.resetPeakResidentMb(), cpuMs: cluster.cpuMs() };
         await open("measured", WATCHES);
         (addedMb[side.name] ??= []).push(cluster.residentMb("VmHWM") - before.mb);
@@ -28,14 +27,8 @@ export async function measureWatchOpening({ sides, directory, quick, report }: C
       }),
     ),
   );
-  report({ name: "µs of CPU time to open each of 10,000 watches on one stream", against: "etcd", max: 1.5 }, cpuUs);
+  report({ name: "µs of CPU time to open each of 10,000 prefix watches on one stream", against: "etcd", max: 1.5 }, cpuUs);
   report({ name: "peak additional resident MB for those watches", against: "etcd", max: 5 }, addedMb);
-}
-
-/** Returns the CPU time of this process's children that have exited. The kernel counts it in hundredths of a second. */
-function childrenCpuMs(): number {
-  const fields = readFileSync("/proc/self/stat", "latin1").split(") ").at(-1)!.split(" ");
-  return 10 * (Number(fields[13]) + Number(fields[14]));
 }
 
 export async function measureCliGet({ sides, directory, quick, report }: Comparison): Promise<void> {
