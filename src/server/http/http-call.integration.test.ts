@@ -56,3 +56,21 @@ test("a large JSON response is freed once its client has disconnected", async (c
   await closed;
   assert.equal(json.length, 0);
 });
+
+test("a chunk of JSON is freed if it exceeds the budget, for which its connection is closed", async (context) => {
+  const json = toJsonBytes((embed) => JSON.stringify(embed(Buffer.alloc(1 << 20))));
+  const memory = { bodies: new BodyBudget(1_024, 1_024), responses: new ResponseBacklogBudget(1_024) };
+  let closed: Promise<unknown> | undefined;
+  const server = createServer((request, response) => {
+    closed = once(response, "close");
+    readHttp1Request(request, response, memory, (call) => {
+      call.writeHead(200, JSON_TYPE);
+      call.write(json);
+    });
+  });
+  context.after(() => server.close().closeAllConnections());
+  await once(server.listen(0, "127.0.0.1"), "listening");
+  await assert.rejects(fetch(`http://127.0.0.1:${(server.address() as AddressInfo).port}`).then((reply) => reply.text()));
+  await closed;
+  assert.equal(json.length, 0);
+});

@@ -193,6 +193,7 @@ class Http1Call extends Http1Head implements HttpCall {
   readonly isBodyDropped: boolean;
   readonly #response: ServerResponse;
   readonly #backlog: ResponseBacklog;
+  #unsentChunks: Set<Uint8Array> | undefined;
 
   constructor(request: IncomingMessage, response: ServerResponse, body: Buffer, unsent: ResponseBacklog, isBodyDropped = false) {
     super(request);
@@ -221,16 +222,28 @@ class Http1Call extends Http1Head implements HttpCall {
   }
 
   write(chunk: string | Uint8Array): boolean {
-    // After the response has closed, node:http would never report these bytes as sent.
-    if (this.#response.destroyed) return true;
     const bytes = toChunkBytes(chunk);
+    // After the response has closed, node:http would never report these bytes as sent.
+    if (this.#response.destroyed) {
+      freeSentJson(bytes);
+      return true;
+    }
+    (this.#unsentChunks ??= this.#trackUnsentChunks()).add(bytes);
     this.#backlog.add(bytes.length);
     this.#corkSocket();
     const onWritten = (error?: Error | null): void => {
       this.#backlog.release(bytes.length);
+      if (!error) this.#unsentChunks!.delete(bytes);
       freeSentJson(bytes, error);
     };
     return this.#response.write(bytes, onWritten) && !this.#isQueued;
+  }
+
+  /** If the socket is destroyed, as it is for exceeding the budget, a write fails or never calls back. */
+  #trackUnsentChunks(): Set<Uint8Array> {
+    const chunks = new Set<Uint8Array>();
+    this.#response.once("close", () => chunks.forEach((bytes) => freeSentJson(bytes)));
+    return chunks;
   }
 
   /**

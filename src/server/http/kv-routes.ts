@@ -4,6 +4,7 @@
  * are sent as base64, in fields named accordingly.
  */
 import { isUtf8 } from "node:buffer";
+import { setImmediate } from "node:timers/promises";
 import { formatBytesField, formatKeyValueFields, type KeyValueParts } from "../../client/decoded-kv.ts";
 import { toErrorBody } from "./http-errors.ts";
 import { JSON_TYPE, respondJson, type HttpCall } from "./http-call.ts";
@@ -158,8 +159,11 @@ async function listKeys(backend: Backend, request: AdmittedRequest, pageQueue: F
     const writeNext = async (): Promise<boolean> => {
       if (cancellation !== undefined) return false;
       const chunk = await chunks.next();
-      if (chunk.done !== true) call.write(chunk.value);
-      return chunk.done !== true;
+      if (chunk.done === true) return false;
+      call.write(chunk.value);
+      // Cached pages need no I/O. Without this, all waiting lists would encode theirs before a socket could send or drop any.
+      await setImmediate();
+      return true;
     };
     do await call.drained();
     while (call.method !== "HEAD" && (await pageQueue.run({ source: "" }, writeNext)));
