@@ -210,8 +210,8 @@ export type ToNode =
       /** Send time, on the node's clock, of the most recently acknowledged grant or renewal. */
       readonly sentAt: number;
       readonly maxAppLagMs: number;
-      readonly slot: SharedArrayBuffer;
-      readonly pulse: SharedArrayBuffer;
+      readonly slot: BigInt64Array;
+      readonly pulse: BigInt64Array;
       /** The identity under which renewals are authorized. Defaults to the application. */
       readonly caller?: Caller | undefined;
     }
@@ -316,7 +316,7 @@ export interface LeadershipKeepAliveCall {
   readonly call: CallId;
   readonly term: number;
   readonly ttlMs: number;
-  readonly slot: SharedArrayBuffer;
+  readonly slot: BigInt64Array;
 }
 
 /** The node's status, reported whenever any part of it changes. */

@@ -45,7 +45,7 @@ export class OwnLeadership {
     const ttlMs = this.#status().electionTimeoutMs!;
     const call = calls.newId();
     const deadline = new LeaseDeadline();
-    if (!isClosed) calls.send({ kind: "keepAlive", call, term, ttlMs, slot: deadline.buffer });
+    if (!isClosed) calls.send({ kind: "keepAlive", call, term, ttlMs, slot: deadline.words });
     const followed: FollowedTerm = {
       followers: 0,
       remainingMs: () => this.#remainingMs(term, deadline),

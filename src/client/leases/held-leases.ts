@@ -61,8 +61,8 @@ export class HeldLeases {
     this.#heartbeat.beat(clock.now());
     this.#heartbeatIntervalMs = Math.min(this.#heartbeatIntervalMs, maxAppLagMs / 4);
     this.#heartbeatTimer ??= this.#scheduleHeartbeat();
-    const pulse = this.#heartbeat.buffer;
-    calls.send({ kind: "keepAlive", call, lease: id, ttlMs, sentAt, maxAppLagMs, slot: slot.buffer, pulse, caller });
+    const pulse = this.#heartbeat.timestamp;
+    calls.send({ kind: "keepAlive", call, lease: id, ttlMs, sentAt, maxAppLagMs, slot: slot.words, pulse, caller });
     return handle;
   }
 

@@ -6,20 +6,19 @@
  */
 
 export class AppHeartbeat {
-  readonly buffer: SharedArrayBuffer;
-  readonly #timestamp: BigInt64Array;
+  /** Another thread passes this to the constructor to share the heartbeat. */
+  readonly timestamp: BigInt64Array;
 
-  constructor(buffer: SharedArrayBuffer = new SharedArrayBuffer(8)) {
-    this.buffer = buffer;
-    this.#timestamp = new BigInt64Array(buffer);
+  constructor(timestamp: BigInt64Array = new BigInt64Array(new SharedArrayBuffer(8))) {
+    this.timestamp = timestamp;
   }
 
   /** Records that the application's thread is running. `now` is on the process-wide monotonic clock. */
   beat(now: number): void {
-    Atomics.store(this.#timestamp, 0, BigInt(Math.floor(now * 1_000)));
+    Atomics.store(this.timestamp, 0, BigInt(Math.floor(now * 1_000)));
   }
 
   lagMs(now: number): number {
-    return now - Number(Atomics.load(this.#timestamp, 0)) / 1_000;
+    return now - Number(Atomics.load(this.timestamp, 0)) / 1_000;
   }
 }

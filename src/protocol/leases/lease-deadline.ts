@@ -17,6 +17,8 @@ import type { Clock } from "../../host/time/clock.ts";
 const DEADLINE = 0;
 const ELAPSED_OFFSET = 1;
 const WORDS = 2;
+/** Deadlines share a buffer, which costs each thread that has it hundreds of bytes. */
+const DEADLINES_PER_BUFFER = 64;
 /** Sentinel deadline that extend() never replaces, so that a lost lease stays lost. */
 const LOST = -(2n ** 62n);
 
@@ -51,14 +53,23 @@ export function readClocks(clock: Clock): ClockReading {
 /** Converts to whole microseconds, because shared memory is accessed as integer words. */
 const toMicros = (ms: number): bigint => BigInt(Math.floor(ms * 1_000));
 
+/** What is left of the latest buffer. Words are never reused, because another thread may still write to them. */
+let unused: BigInt64Array = new BigInt64Array(0);
+
+function allocateWords(): BigInt64Array {
+  if (unused.length === 0) unused = new BigInt64Array(new SharedArrayBuffer(DEADLINES_PER_BUFFER * WORDS * 8));
+  const words = unused.subarray(0, WORDS);
+  unused = unused.subarray(WORDS);
+  return words;
+}
+
 export class LeaseDeadline {
-  readonly buffer: SharedArrayBuffer;
-  readonly #words: BigInt64Array;
+  /** Another thread passes these to the constructor to share the deadline. */
+  readonly words: BigInt64Array;
 
   /** A new deadline is in the past until it is raised. */
-  constructor(buffer: SharedArrayBuffer = new SharedArrayBuffer(WORDS * 8)) {
-    this.buffer = buffer;
-    this.#words = new BigInt64Array(buffer);
+  constructor(words: BigInt64Array = allocateWords()) {
+    this.words = words;
   }
 
   /**
@@ -68,21 +79,21 @@ export class LeaseDeadline {
   extend(sentAt: ClockReading, ttlMs: number): void {
     const deadline = toMicros(sentAt.now + ttlMs - leaseMarginMs(ttlMs));
     for (;;) {
-      const previous = Atomics.load(this.#words, DEADLINE);
+      const previous = Atomics.load(this.words, DEADLINE);
       if (previous === LOST || previous >= deadline) return;
       // Store the offset first. A reader that pairs it with the old deadline gets no more time than
       // the old deadline allows.
-      Atomics.store(this.#words, ELAPSED_OFFSET, toMicros(sentAt.elapsed - sentAt.now));
-      if (Atomics.compareExchange(this.#words, DEADLINE, previous, deadline) === previous) return;
+      Atomics.store(this.words, ELAPSED_OFFSET, toMicros(sentAt.elapsed - sentAt.now));
+      if (Atomics.compareExchange(this.words, DEADLINE, previous, deadline) === previous) return;
     }
   }
 
   get isLost(): boolean {
-    return Atomics.load(this.#words, DEADLINE) === LOST;
+    return Atomics.load(this.words, DEADLINE) === LOST;
   }
 
   markLost(): void {
-    Atomics.store(this.#words, DEADLINE, LOST);
+    Atomics.store(this.words, DEADLINE, LOST);
   }
 
   /**
@@ -90,9 +101,9 @@ export class LeaseDeadline {
    * relied on.
    */
   remainingMs({ now, elapsed }: ClockReading): number {
-    const deadline = Atomics.load(this.#words, DEADLINE);
+    const deadline = Atomics.load(this.words, DEADLINE);
     if (deadline === LOST || deadline === 0n) return 0;
-    const sleptMs = elapsed - now - Number(Atomics.load(this.#words, ELAPSED_OFFSET)) / 1_000;
+    const sleptMs = elapsed - now - Number(Atomics.load(this.words, ELAPSED_OFFSET)) / 1_000;
     // Wall clocks have millisecond resolution.
     return Math.max(0, Number(deadline) / 1_000 - now - Math.max(0, sleptMs - 1));
   }

@@ -64,8 +64,8 @@ class Fixture {
       ttlMs,
       sentAt: sent.now,
       maxAppLagMs,
-      slot: slot.buffer,
-      pulse: this.heartbeat.buffer,
+      slot: slot.words,
+      pulse: this.heartbeat.timestamp,
     });
     return slot;
   }
@@ -281,7 +281,7 @@ test("time spent suspended counts against a lease, whichever clock reveals it", 
   );
   // Another view of the same memory sees the same value. A later renewal counts from when it was
   // sent.
-  const other = new LeaseDeadline(slot.buffer);
+  const other = new LeaseDeadline(slot.words);
   other.extend({ now: 3_000, elapsed: 5_100_000 }, 10_000);
   assert.equal(slot.remainingMs({ now: 4_000, elapsed: 5_101_000 }), 8_000);
   other.extend({ now: 1_000, elapsed: 5_000_000 }, 10_000);

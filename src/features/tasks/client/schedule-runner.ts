@@ -224,6 +224,6 @@ export class ScheduleRunner {
     const dueFrom = occurrence - SCHEDULE_CLOCK_POLL_MS;
     return now >= dueFrom
       ? cancellation.sleep(this.#clock, occurrence - now)
-      : pollWallClock(this.#clock, cancellation, (time) => time >= dueFrom || time < stalledBefore);
+      : pollWallClock(this.#clock, cancellation, { from: stalledBefore, until: dueFrom });
   }
 }

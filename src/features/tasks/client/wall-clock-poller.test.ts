@@ -11,7 +11,7 @@ test("waiters share one timer, which stops when the last of them is done or canc
   const cancellation = new Cancellation();
   const done: number[] = [];
   const wait = (ms: number): Promise<number> =>
-    pollWallClock(clock, cancellation, (time) => time >= start + ms).then(() => done.push(ms));
+    pollWallClock(clock, cancellation, { from: start, until: start + ms }).then(() => done.push(ms));
   const [soon, ...later] = [1_500, 60_000, 90_000].map(wait);
   assert.equal(clock.pendingTimers, 1);
   clock.advance(2_000);
@@ -21,7 +21,8 @@ test("waiters share one timer, which stops when the last of them is done or canc
   await Promise.all([...later, wait(120_000)]);
   assert.equal(clock.pendingTimers, 0);
 
-  const last = pollWallClock(clock, new Cancellation(), () => true);
+  // The wall clock is before this period, as after a step back.
+  const last = pollWallClock(clock, new Cancellation(), { from: start + 60_000, until: start + 90_000 });
   clock.advance(1_000);
   await last;
   assert.equal(clock.pendingTimers, 0);
