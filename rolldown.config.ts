@@ -109,8 +109,11 @@ const CHUNKS = {
     "engine/lazy-imports",
     "engine/limits",
     ...["backup", "discovery", "node", "options", "sharing", "storage"].map((name) => `${name}/limits`),
+    "options/setting-values",
+    "options/variables",
     "postgres/connection",
     "protocol/processes/process-messages",
+    "sharing/shared-directory",
   ],
   "server-constants": [
     "features/machines/client/json-calls",
@@ -124,7 +127,6 @@ const CHUNKS = {
     "engine/engine-internals",
     "open/factory",
     "options/resolve-options",
-    "options/variables",
     "client/urgent-log",
     "host/files/node-line-output",
     "node/call-errors",
@@ -144,16 +146,9 @@ const CHUNKS = {
   // Small modules that a starting replica shares with the backup.
   "backup-base": ["backup/hedge", "backup/log-tail", "backup/upload/forwarded-bucket", "node/consensus/failed-entry"],
   "server-core": ["server/serve"],
-  "cli-core": [
-    "cli/limits",
-    "cli/process-io",
-    "cli/run-command",
-    "cli/commands/serve-command",
-    "cli/config/listener-config",
-    "cli/root-recovery",
-    "cli/waiting",
-    "cli/certificates/pem-file",
-  ],
+  "cli-base": ["cli/connection", "cli/limits", "cli/process-io", "cli/run-command", "cli/waiting"],
+  // What `serve` shares with the other commands, except those on keys.
+  "cli-core": ["cli/commands/serve-command", "cli/config/listener-config", "cli/root-recovery", "cli/certificates/pem-file"],
   "web-sessions": ["features/web-sessions/client/web-session-store"],
 };
 
@@ -197,6 +192,25 @@ const useBundledPackages: Plugin = {
   name: "use-bundled-packages",
   resolveId: (source) => (BUNDLED_PACKAGES.includes(source) ? { id: `./${source}.cjs`, external: true } : null),
 };
+
+/**
+ * An `import` of a built-in module reads all of its lazy exports, and so makes each thread load dozens of internal modules that
+ * we never use. This binds the same names without reading the others. A namespace remains a copy, which later patches of the
+ * module do not reach.
+ */
+const bindBuiltinsLazily: Plugin = {
+  name: "bind-builtins-lazily",
+  renderChunk: (code) =>
+    code.replaceAll(/^import (.+) from ("node:(?:crypto|fs|net|process|stream|util)");$/gm, (_, bindings: string, id: string) => {
+      const builtin = `process.getBuiltinModule(${id})`;
+      if (!bindings.startsWith("* as ")) return `const ${splitBindings(bindings, builtin)};`;
+      return `const ${bindings.slice("* as ".length)} = Object.create(${builtin}, Object.getOwnPropertyDescriptors(${builtin}));`;
+    }),
+};
+
+/** Turns `fs, { a as b }` into `fs = builtin, { a: b } = builtin`. */
+const splitBindings = (bindings: string, builtin: string): string =>
+  bindings.replaceAll(/\{.*\}|[\w$]+/g, (binding) => `${binding.replaceAll(" as ", ": ")} = ${builtin}`);
 
 export const INPUT_OPTIONS: InputOptions = {
   cwd: root,
@@ -248,7 +262,7 @@ export default (): BuildOptions[] => [
     input: inputOf({ ...ENTRY_POINTS.library, ...ENTRY_POINTS.cli, ...ENTRY_POINTS.threads }),
     external,
     makeAbsoluteExternalsRelative: false,
-    plugins: [keepCommonJs, useX509Bundle],
+    plugins: [keepCommonJs, useX509Bundle, bindBuiltinsLazily],
     output: { ...shared, format: "esm", codeSplitting },
   },
   // Each worker is self-contained, because an application's bundler copies it as a single file.
@@ -257,6 +271,7 @@ export default (): BuildOptions[] => [
     input: { [name]: sourcePath(source) },
     // The backup thread loads the application's driver, if it can.
     external: ["pg", "postgres"],
+    plugins: [bindBuiltinsLazily],
     output: { ...output, format: "esm", entryFileNames: "[name].mjs", codeSplitting: false, postFooter: licenses },
   })),
   ...Object.entries(ENTRY_POINTS.loaders).map(([name, source]): BuildOptions => ({

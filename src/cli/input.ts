@@ -1,5 +1,4 @@
 /** Reads values, replies and passwords from stdin. On a terminal, a password is not echoed. */
-import { createInterface } from "node:readline";
 import { addAbortSignal, type Readable } from "node:stream";
 import { setImmediate } from "node:timers/promises";
 import type { ReadStream } from "node:tty";
@@ -36,7 +35,8 @@ export async function readStdin(io: ProcessIo): Promise<Uint8Array> {
 
 /** Reads the reply to a question, trimmed and in lowercase. It is empty after a signal or at the end of input. */
 export async function readReply({ stdin, signal }: ProcessIo): Promise<string> {
-  const lines = createInterface({ input: stdin, signal });
+  // Few commands prompt, and an import would slow down all of them.
+  const lines = process.getBuiltinModule("node:readline").createInterface({ input: stdin, signal });
   try {
     for await (const reply of lines) return reply.trim().toLowerCase();
     return "";

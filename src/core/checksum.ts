@@ -6,10 +6,14 @@
 /** Computes what crc32() does. Callers that process much data accept a native implementation, which is several times faster. */
 export type Crc32 = (bytes: Uint8Array, crc: number) => number;
 
-const TABLES = createTables();
+const TABLES = new Int32Array(8 * 256);
 
-function createTables(): Int32Array {
-  const tables = new Int32Array(8 * 256);
+/** The tables are filled on first use. Most clients never need them, and V8 spends milliseconds optimizing the loops. */
+function getTables(): Int32Array {
+  return TABLES[1] === 0 ? fillTables(TABLES) : TABLES;
+}
+
+function fillTables(tables: Int32Array): Int32Array {
   for (let byte = 0; byte < 256; byte++) {
     let crc = byte;
     for (let bit = 0; bit < 8; bit++) crc = (crc & 1) === 1 ? (crc >>> 1) ^ 0xedb88320 : crc >>> 1;
@@ -29,14 +33,15 @@ export function crc32(bytes: Uint8Array, crc = 0): number {
 
 /** Like crc32(), a byte at a time. For a few dozen bytes, that costs less than creating a view or calling native code. */
 export function crc32OfShort(bytes: Uint8Array, crc = 0): number {
+  const tables = getTables();
   let value = ~crc;
-  for (let at = 0; at < bytes.length; at++) value = (value >>> 8) ^ TABLES[(value ^ bytes[at]!) & 255]!;
+  for (let at = 0; at < bytes.length; at++) value = (value >>> 8) ^ tables[(value ^ bytes[at]!) & 255]!;
   return ~value >>> 0;
 }
 
 /** Like crc32(), for the bytes of a view from `from` up to `to`. Does not allocate. */
 export function crc32Between(view: DataView, from: number, to: number, crc = 0): number {
-  const tables = TABLES;
+  const tables = getTables();
   let value = ~crc;
   let at = from;
   for (; at + 8 <= to; at += 8) {

@@ -8,6 +8,7 @@ import type * as dns from "node:dns";
 import type * as http from "node:http";
 import type * as https from "node:https";
 import type * as net from "node:net";
+import type * as perfHooks from "node:perf_hooks";
 import type * as tls from "node:tls";
 import type * as zlib from "node:zlib";
 
@@ -17,7 +18,7 @@ function lazy<F extends (...args: never[]) => unknown>(load: () => F): F {
 }
 
 export const loadCrypto = (): typeof crypto => process.getBuiltinModule("node:crypto");
-const loadDns = (): typeof dns => process.getBuiltinModule("node:dns");
+export const loadDns = (): typeof dns => process.getBuiltinModule("node:dns");
 const loadNet = (): typeof net => process.getBuiltinModule("node:net");
 const loadTls = (): typeof tls => process.getBuiltinModule("node:tls");
 
@@ -57,6 +58,10 @@ export const createHttpAgent = (options: http.AgentOptions): http.Agent =>
   new (process.getBuiltinModule("node:http").Agent)(options);
 export const createHttpsAgent = (options: https.AgentOptions): https.Agent =>
   new (process.getBuiltinModule("node:https").Agent)(options);
+
+export const eventLoopUtilization: () => perfHooks.EventLoopUtilization = lazy(
+  () => process.getBuiltinModule("node:perf_hooks").performance.eventLoopUtilization,
+);
 
 const loadZlib = (): typeof zlib => process.getBuiltinModule("node:zlib");
 export const deflateRawSync: typeof zlib.deflateRawSync = lazy(() => loadZlib().deflateRawSync);

@@ -3,7 +3,7 @@
  * Records how large a quota a directory's data needs, so that a process with too little memory finds out before it loads the data
  * and is killed. The file is only a hint: without it, such a process rejects growth but still deletes nothing.
  */
-import { constants, promises } from "node:fs";
+import * as fs from "node:fs";
 import { EngineError } from "../errors.ts";
 import { bestEffort } from "../host/best-effort.ts";
 import { findOtherOwner, writeForOwner } from "../host/files/node-file-owner.ts";
@@ -15,7 +15,7 @@ import { QUOTA_TOLERANCE } from "./limits.ts";
 const RECORDED_BYTES_MIN = 16 << 20;
 /** The number has a fixed width and is overwritten in place, so that a kill cannot leave the file empty. */
 const DIGITS = 16;
-const OVERWRITE = constants.O_WRONLY | constants.O_CREAT;
+const OVERWRITE = fs.constants.O_WRONLY | fs.constants.O_CREAT;
 
 const fileOf = (directory: string): string => `${directory}/needed-quota`;
 
@@ -25,9 +25,9 @@ export function createNeededQuotaWriter({ directory, quotaCapacity }: NodeOption
   const actsForOwner = findOtherOwner(directory) !== undefined;
   const write = async (bytes: number): Promise<void> => {
     const text = String(bytes).padStart(DIGITS);
-    if (bytes === 0) await promises.unlink(fileOf(directory));
+    if (bytes === 0) await fs.promises.unlink(fileOf(directory));
     else if (actsForOwner) writeForOwner(fileOf(directory), text, OVERWRITE);
-    else await promises.writeFile(fileOf(directory), text, { flag: OVERWRITE, mode: 0o600 });
+    else await fs.promises.writeFile(fileOf(directory), text, { flag: OVERWRITE, mode: 0o600 });
   };
   let latest = 0;
   let written: number | undefined;

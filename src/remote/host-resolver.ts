@@ -8,8 +8,8 @@
  * name has at most one lookup in flight.
  */
 // oxlint-disable-next-line no-restricted-imports -- see above
-import { ADDRCONFIG, promises as dns } from "node:dns";
 import { isIP } from "node:net";
+import { loadDns } from "../host/node-builtins.ts";
 import { raceTimer, type Clock } from "../host/time/clock.ts";
 import { DNS_LOOKUP_INTERVAL_MS_MIN } from "./limits.ts";
 
@@ -23,10 +23,12 @@ const DNS_ADDRESSES_PER_NAME_MAX = 16;
 /** Resolves with the IP addresses of a host, or rejects. */
 export type Lookup = (host: string) => Promise<readonly string[]>;
 
-// oxlint-disable-next-line no-restricted-globals -- the hints of net.connect() depend on the platform
-const HINTS = process.platform === "win32" ? 0 : ADDRCONFIG;
-
-const systemLookup: Lookup = async (host) => (await dns.lookup(host, { all: true, hints: HINTS })).map(({ address }) => address);
+async function systemLookup(host: string): Promise<readonly string[]> {
+  const dns = loadDns();
+  // oxlint-disable-next-line no-restricted-globals -- the hints of net.connect() depend on the platform
+  const hints = process.platform === "win32" ? 0 : dns.ADDRCONFIG;
+  return (await dns.promises.lookup(host, { all: true, hints })).map(({ address }) => address);
+}
 
 interface HostEntry {
   addresses: readonly string[];

@@ -47,7 +47,7 @@ test("npm ci --omit=dev in a clone installs no development dependency", { timeou
   cloneInto(clone);
   succeed(clone, "npm", "ci", "--omit=dev", "--prefer-offline");
   assert.deepEqual(
-    ["commander", "rolldown"].map((name) => existsSync(path.join(clone, "node_modules", name))),
+    ["croner", "rolldown"].map((name) => existsSync(path.join(clone, "node_modules", name))),
     [true, false],
   );
 });

@@ -164,15 +164,7 @@ test("the published package contains the library, types and documentation, but n
     readonly dependencies?: object;
     readonly scripts?: Readonly<Record<string, string>>;
   };
-  assert.deepEqual(Object.keys(manifest.dependencies ?? {}), [
-    "aws4fetch",
-    "commander",
-    "croner",
-    "jose",
-    "smol-toml",
-    "sonic-boom",
-    "ws",
-  ]);
+  assert.deepEqual(Object.keys(manifest.dependencies ?? {}), ["aws4fetch", "croner", "jose", "smol-toml", "sonic-boom", "ws"]);
   assert.deepEqual(
     Object.keys(manifest.scripts ?? {}).filter((name) => /^(pre|post)?(install|prepare)/.test(name)),
     [],

@@ -4,7 +4,7 @@
  */
 import { readFileSync } from "node:fs";
 import { hostname, uptime } from "node:os";
-import { performance } from "node:perf_hooks";
+import { eventLoopUtilization } from "../node-builtins.ts";
 import { TIMER_MS_MAX, type Clock, type Timer } from "./clock.ts";
 import { bestEffort } from "../best-effort.ts";
 import { UPTIME_REFRESH_MS } from "../limits.ts";
@@ -31,7 +31,7 @@ export function createNodeClock(): Clock {
     wallNow: realTime.wallNow,
     // Only Linux reports uptime with subsecond precision and including time spent suspended.
     ...(process.platform === "linux" ? { elapsedNow: () => suspended.elapsedMs() } : {}),
-    busyMs: () => performance.eventLoopUtilization().active,
+    busyMs: () => eventLoopUtilization().active,
     setTimer: (delayMs, callback) => new NodeTimer(delayMs, callback),
     defer: (callback) => {
       realTime.setImmediate(callback);

@@ -149,8 +149,8 @@ export class ConnectionManager {
     const maxMs = this.connection?.status.ready === true ? LEADER_SEARCH_BACKOFF_MS_MAX : RECONNECT_BACKOFF_MS_MAX;
     const backoffMs = Math.min(this.#backoffMs, maxMs);
     this.#backoffMs = nextBackoff(backoffMs, RECONNECT_BACKOFF_MS_MIN, LEADER_SEARCH_BACKOFF_MS_MAX);
-    // Jitter keeps the clients of a failed member from all reconnecting at once.
-    this.#search = clock.setTimer(withJitter(backoffMs, random), () => this.#race());
+    // Jitter keeps the clients of a failed member from all reconnecting at once. A first attempt avoids loading node:crypto.
+    this.#search = clock.setTimer(backoffMs === 0 ? 0 : withJitter(backoffMs, random), () => this.#race());
   }
 
   #race(): void {

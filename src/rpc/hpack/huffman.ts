@@ -24,6 +24,8 @@ const EOS = 256;
 
 const codes = new Uint32Array(257);
 const lengths: Uint8Array = Uint8Array.from(CODE_LENGTHS);
+/** The tree: children[node * 2 + bit] is an internal node (>= 0), or -1 - symbol for a leaf. */
+const children = new Int32Array(256 * 2);
 
 /**
  * State transitions, indexed by state * 16 + nibble. Bits 0 to 7 hold the next state and bits 8 to
@@ -39,54 +41,41 @@ const accepting = new Uint8Array(256);
 const SYMBOL = 1 << 16;
 const FAILED = 1 << 17;
 
-function buildCodes(): void {
-  for (let length = 1, code = 0; length <= lengths[EOS]!; length++, code *= 2) {
-    for (let symbol = lengths.indexOf(length); symbol >= 0; symbol = lengths.indexOf(length, symbol + 1)) codes[symbol] = code++;
+/** Numbers the tree's nodes level by level. In a canonical code, each level has its leaves first. */
+function buildTree(): void {
+  for (let length = 1, code = 0, slot = 0, nodes = 1; length <= lengths[EOS]!; length++, code *= 2) {
+    const levelEnd = 2 * nodes;
+    for (let symbol = lengths.indexOf(length); symbol >= 0; symbol = lengths.indexOf(length, symbol + 1)) {
+      codes[symbol] = code++;
+      children[slot++] = -1 - symbol;
+    }
+    while (slot < levelEnd) children[slot++] = nodes++;
   }
+  for (let depth = 0, node = 0; depth < 8; depth++, node = children[node * 2 + 1]!) accepting[node] = 1;
 }
 
-function buildTransitions(): void {
-  // The tree: children[node * 2 + bit] is an internal node (>= 0), or -1 - symbol for a leaf.
-  const children = new Int32Array(256 * 2);
-  let nodes = 1;
-  for (let symbol = 0; symbol <= EOS; symbol++) {
-    let node = 0;
-    for (let bit = lengths[symbol]! - 1; bit >= 0; bit--) {
-      const slot = node * 2 + ((codes[symbol]! >>> bit) & 1);
-      if (bit === 0) {
-        children[slot] = -1 - symbol;
-      } else {
-        if (children[slot] === 0) children[slot] = nodes++;
-        node = children[slot]!;
-      }
+buildTree();
+
+function computeTransition(state: number, nibble: number): number {
+  let node = state;
+  let result = 0;
+  for (let bit = 3; bit >= 0; bit--) {
+    const child = children[node * 2 + ((nibble >>> bit) & 1)]!;
+    if (child >= 0) {
+      node = child;
+    } else {
+      const symbol = -1 - child;
+      result |= symbol === EOS ? FAILED : SYMBOL | (symbol << 8);
+      node = 0;
     }
   }
-  for (let state = 0; state < 256; state++) {
-    for (let nibble = 0; nibble < 16; nibble++) {
-      let node = state;
-      let result = 0;
-      for (let bit = 3; bit >= 0; bit--) {
-        const child = children[node * 2 + ((nibble >>> bit) & 1)]!;
-        if (child >= 0) {
-          node = child;
-        } else {
-          const symbol = -1 - child;
-          result |= symbol === EOS ? FAILED : SYMBOL | (symbol << 8);
-          node = 0;
-        }
-      }
-      transitions[state * 16 + nibble] = result | node;
-    }
-  }
-  let node = 0;
-  for (let depth = 0; depth < 8; depth++) {
-    accepting[node] = 1;
-    node = children[node * 2 + 1]!;
-  }
+  return result | node;
 }
 
-buildCodes();
-buildTransitions();
+/** No transition is 0, because only a leaf leads back to the root. A short-lived client needs few of them. */
+function transitionOf(state: number, nibble: number): number {
+  return (transitions[state * 16 + nibble] ||= computeTransition(state, nibble));
+}
 
 /** Returns the maximum decoded size of `length` bytes. No code is shorter than five bits. */
 export function maxHuffmanDecodedBytes(length: number): number {
@@ -104,9 +93,9 @@ export function huffmanDecode(source: Uint8Array, start: number, end: number, ta
   let failed = 0;
   for (let i = start; i < end; i++) {
     const byte = source[i]!;
-    const high = transitions[state * 16 + (byte >>> 4)]!;
+    const high = transitionOf(state, byte >>> 4);
     if ((high & SYMBOL) !== 0) target[written++] = (high >>> 8) & 0xff;
-    const low = transitions[(high & 0xff) * 16 + (byte & 15)]!;
+    const low = transitionOf(high & 0xff, byte & 15);
     if ((low & SYMBOL) !== 0) target[written++] = (low >>> 8) & 0xff;
     failed |= high | low;
     state = low & 0xff;

@@ -1,6 +1,6 @@
 /** Gives SQLite's errors the codes that the engine acts on. `file` is the path of the database. */
 // oxlint-disable-next-line no-restricted-imports -- the bytes are never read
-import { randomBytes } from "node:crypto";
+import { randomFillSync } from "../../host/node-builtins.ts";
 import { messageOf } from "../../errors.ts";
 import { withOpenFile } from "../../host/files/file-system.ts";
 import { createNodeFileSystem } from "../../host/files/node-file-system.ts";
@@ -47,7 +47,7 @@ function isAtQuota(file: string): boolean {
   try {
     remove();
     // Random bytes, because a file system may compress.
-    withOpenFile(fileSystem, path, "create", (probe) => probe.write(randomBytes(QUOTA_PROBE_BYTES), 0));
+    withOpenFile(fileSystem, path, "create", (probe) => probe.write(randomFillSync(new Uint8Array(QUOTA_PROBE_BYTES)), 0));
     return false;
   } catch (error) {
     return isNoSpace(error);
