@@ -1,138 +1,155 @@
 /**
- * Balances of 10,000 accounts in three processes, as a state machine or as keys, beside hashicorp/raft. Both sides sync each
- * write on a majority, and have their callers in the leader's process. They take turns, and the result is the median of the
- * ratios. Our machine takes its snapshots and compares its digests as it always does. A stripped-down version runs beside
- * each: for the machine a plain log on keys, and for one caller's keys floor.ts, which has only our threads and sockets.
+ * Balances of 10,000 accounts in three processes, as a state machine and as keys, beside hashicorp/raft. Every side syncs each
+ * write on a majority. The sides take turns, and a result is the median of the ratios within a turn. Our machine takes its
+ * snapshots and compares its digests as it always does. For one caller, floor.ts runs too, which has only our threads and sockets.
+ *
+ * hashicorp/raft serves callers only on its leader, so ours on a follower are compared with those.
  */
-import { spawn, spawnSync, type ChildProcess } from "node:child_process";
-import { once } from "node:events";
-import { mkdtempSync } from "node:fs";
-import { createServer, type AddressInfo } from "node:net";
-import path from "node:path";
-import { createInterface } from "node:readline";
+import { spawnSync } from "node:child_process";
 import { setTimeout as sleep } from "node:timers/promises";
-import { fileURLToPath } from "node:url";
-import { repoUrl, repoPath } from "../../test/support/paths.ts";
+import { repoPath } from "../../test/support/paths.ts";
 import type { BenchContext } from "../context.ts";
+import { buildDelays } from "../replicas/delays.ts";
 import { median, round, summarize, table } from "../report.ts";
 import type { MachineLoad, MachineReport } from "./load.ts";
+import { startTrio, type Trio, type TrioMember } from "./trio.ts";
 
-type Workload = readonly [operation: MachineLoad["operation"], callers: number, required?: number];
+export type Shape = "zones" | "loopback";
+type Side = "hashicorp" | "machine" | "keys" | "machine on a follower" | "keys on a follower" | "floor";
+type Required = Partial<Readonly<Record<"machine" | "keys" | "machine relative to keys", number>>>;
+type Workload = readonly [operation: MachineLoad["operation"], callers: number, required?: Required];
 
-const WORKLOADS: Readonly<Record<"machine" | "keys", readonly Workload[]>> = {
-  machine: [
-    ["write", 1, 0.45],
-    ["write", 100, 1.6],
-    ["write", 1_000, 1.8],
-    ["eventual", 1, 0.25],
-    ["linearizable", 1],
-    ["linearizable", 100],
+const ZONE_DELAYS = { roundTripMs: 1, syncMs: 2 };
+
+/** Across zones, a read is required relative to the round trip. Anything else is relative to hashicorp/raft. */
+const WORKLOADS: Readonly<Record<Shape, readonly Workload[]>> = {
+  zones: [
+    ["write", 1, { machine: 1.4, keys: 1.45 }],
+    ["write", 100, { machine: 2.25, keys: 2.44 }],
+    ["write", 1_000, { machine: 2, keys: 2 }],
+    ["linearizable", 1, { machine: 0.78, keys: 0.78 }],
+    ["linearizable", 100, { machine: 0.7, keys: 0.7 }],
   ],
-  keys: [
-    ["write", 1, 0.75],
-    ["write", 100],
-    ["write", 1_000, 1.15],
-    ["linearizable", 1, 0.3],
-    ["linearizable", 100, 1.1],
+  loopback: [
+    ["write", 1, { machine: 0.45, keys: 0.75, "machine relative to keys": 0.85 }],
+    ["write", 100, { machine: 1.6, "machine relative to keys": 0.85 }],
+    ["write", 1_000, { machine: 1.8, keys: 1.15 }],
+    ["linearizable", 1],
+    ["linearizable", 100, { keys: 1.1 }],
     ["linearizable", 1_000],
+    ["eventual", 1, { machine: 0.25 }],
   ],
 };
 /** V8 optimizes a function after some thousands of calls, and a write calls most functions of a node once. */
 const WARM_UP_MS = { loneWrites: 20_000, others: 3_000 };
 
-interface Trio extends AsyncDisposable {
-  /** Resolves with the leader's response. */
-  request(load: MachineLoad): Promise<MachineReport>;
-  /** The leader comes first, as of the last request. */
-  readonly members: readonly TrioMember[];
-}
+const ourMember = (side: "machine" | "keys"): [string, ...string[]] => [
+  process.execPath,
+  repoPath("bench/machines/member.ts"),
+  side,
+];
 
-interface TrioMember {
-  readonly child: ChildProcess;
-  request(load: MachineLoad): Promise<MachineReport>;
-}
+const ratiosOf = (rates: readonly number[], others: readonly number[]): number[] =>
+  rates.map((rate, turn) => rate / others[turn]!);
 
-async function reserveAddress(): Promise<string> {
-  const server = createServer().listen(0, "127.0.0.1");
-  await once(server, "listening");
-  const { port } = server.address() as AddressInfo;
-  await server[Symbol.asyncDispose]();
-  return `127.0.0.1:${port}`;
-}
-
-async function startTrio({ directoryPrefix }: BenchContext, program: string, ...leading: readonly string[]): Promise<Trio> {
-  const directory = mkdtempSync(directoryPrefix);
-  const addresses = await Promise.all([0, 1, 2].map(reserveAddress));
-  const members = addresses.map((address, at) => {
-    const parameters = [...leading, path.join(directory, String(at)), address, addresses.join()];
-    const child = spawn(program, parameters, { stdio: ["pipe", "pipe", "inherit"] });
-    const lines = createInterface({ input: child.stdout })[Symbol.asyncIterator]();
-    const readReport = async (): Promise<MachineReport> => {
-      const line = await lines.next();
-      if (line.done === true) throw new Error(`${program} has exited`);
-      return JSON.parse(line.value) as MachineReport;
-    };
-    const request = (load: MachineLoad): Promise<MachineReport> => {
-      child.stdin.write(`${JSON.stringify(load)}\n`);
-      return readReport();
-    };
-    return { child, exited: once(child, "exit"), ready: readReport(), request };
-  });
-  await Promise.all(members.map(({ ready }) => ready));
-  return {
-    members,
-    async request(load) {
-      const reports = await Promise.all(members.map(({ request }) => request(load)));
-      const at = reports.findIndex(({ perSecond, footprint }) => perSecond > 0 || footprint !== undefined);
-      if (at < 0) throw new Error(`no member of ${program} is the leader`);
-      members.unshift(...members.splice(at, 1));
-      return reports[at]!;
-    },
-    async [Symbol.asyncDispose]() {
-      for (const { child } of members) child.kill("SIGKILL");
-      await Promise.all(members.map(({ exited }) => exited));
-    },
-  };
-}
-
-function startOurs(context: BenchContext, side: "machine" | "keys" | "log"): Promise<Trio> {
-  return startTrio(context, process.execPath, fileURLToPath(repoUrl("bench/machines/member.ts")), side);
-}
-
-export async function measureMachines(context: BenchContext, side: "machine" | "keys"): Promise<void> {
-  const { directoryPrefix, quick, print, goals, series } = context;
+export async function measureMachines(context: BenchContext, shape: Shape): Promise<void> {
+  const { directoryPrefix, print } = context;
   const program = `${directoryPrefix}hashicorp`;
   const cwd = repoPath("bench/machines/hashicorp");
+  const delays = shape === "zones" ? buildDelays(directoryPrefix) : undefined;
+  if (shape === "zones" && delays === undefined)
+    return print("\nThree zones are skipped, because they need Linux and a C compiler.");
   if (spawnSync("go", ["build", "-o", program, "."], { cwd, stdio: "inherit" }).status !== 0)
     return print("\nThe comparison with hashicorp/raft is skipped, because Go could not build it.");
-  await using theirs = await startTrio(context, program);
-  await using ours = await startOurs(context, side);
-  const floorFile = fileURLToPath(repoUrl("bench/machines/floor.ts"));
-  await using stripped = await (side === "machine" ? startOurs(context, "log") : startTrio(context, process.execPath, floorFile));
-  const [turns, durationMs] = quick ? [6, 300] : [20, 400];
+  const env = delays?.env;
+  delays?.set(ZONE_DELAYS);
+  await using hashicorp = await startTrio(directoryPrefix, [program], env && { ...env, LD_PRELOAD: "" });
+  // One caller's writes are too few across zones to warm up our code in time.
+  delays?.set({ roundTripMs: 0, syncMs: 0 });
+  await using machine = await startTrio(directoryPrefix, ourMember("machine"), env);
+  await using keys = await startTrio(directoryPrefix, ourMember("keys"), env);
+  await using floor = await startTrio(directoryPrefix, [process.execPath, repoPath("bench/machines/floor.ts")], env);
+  const onFollower = (trio: Trio) => (load: MachineLoad) => trio.members[1]!.request({ ...load, isForAnyRole: true });
+  const sides = new Map<Side, Trio["request"]>([
+    ["hashicorp", hashicorp.request],
+    ["machine", machine.request],
+    ["keys", keys.request],
+    ["machine on a follower", onFollower(machine)],
+    ["keys on a follower", onFollower(keys)],
+    ["floor", floor.request],
+  ]);
   const rows: string[][] = [];
-  for (const [operation, callers, required] of WORKLOADS[side]) {
-    const trios = (side === "machine" ? operation === "write" : callers === 1) ? [theirs, ours, stripped] : [theirs, ours];
-    const rates = trios.map((): number[] => []);
-    const warmUpMs = operation === "write" && callers === 1 && !quick ? WARM_UP_MS.loneWrites : WARM_UP_MS.others;
-    for (const trio of trios) await trio.request({ operation, callers, durationMs: trio === theirs ? durationMs : warmUpMs });
-    // A side leaves the next one its dirty pages and its lagging followers, so the order alternates.
-    for (let turn = 0; turn < turns; turn++) {
-      for (const trio of turn % 2 === 0 ? trios : [theirs, ...trios.slice(1).toReversed()])
-        rates[trios.indexOf(trio)]!.push((await trio.request({ operation, callers, durationMs })).perSecond);
-    }
-    const calls = operation === "write" ? "writes" : `${operation} reads`;
-    const name = `${calls}, ${round(callers)} ${callers === 1 ? "caller" : "callers"}`;
-    const [hashicorp, own] = rates as [number[], number[]];
-    const [, ratios, strippedRatios] = rates.map((each) => each.map((rate, turn) => rate / hashicorp[turn]!));
-    series[`${side}: ${name}`] = { ours: own, hashicorp };
-    rows.push([name, ...[own, hashicorp, ratios, strippedRatios].map((values) => (values ? round(median(values)) : ""))]);
-    if (required !== undefined)
-      goals.push(summarize(`${side}: ${name}, vs. hashicorp/raft`, ratios!, { unit: "x", required, comparison: "atLeast" }));
+  for (const workload of WORKLOADS[shape]) {
+    const [operation, callers] = workload;
+    const hasFloor = callers === 1 && operation !== "eventual";
+    const running = new Map([...sides].filter(([side]) => side !== "floor" || hasFloor));
+    delays?.set({ roundTripMs: 0, syncMs: 0 });
+    await warmUp(context, running, workload);
+    delays?.set(ZONE_DELAYS);
+    rows.push(...report(context, shape, workload, await takeTurns(context, running, workload)));
   }
-  print(`\n${side === "machine" ? "A state machine" : "Keys"} in three processes, per second`);
-  print(table(["", "d-engine", "hashicorp/raft", "ratio", "ratio, stripped down"], rows));
-  await measureReadLatency(context, ours);
+  print(`\nThree processes ${shape === "zones" ? "with round trips of 1 ms and syncs of 2 ms" : "on loopback"}`);
+  print(table(["", ...sides.keys()], rows));
+  await measureReadLatency(context, keys);
+}
+
+async function warmUp(
+  { quick }: BenchContext,
+  sides: ReadonlyMap<Side, Trio["request"]>,
+  [operation, callers]: Workload,
+): Promise<void> {
+  for (const [side, request] of sides) {
+    const isLong = operation === "write" && callers === 1 && !quick && (side === "machine" || side === "keys");
+    await request({ operation, callers, durationMs: side === "hashicorp" ? 400 : WARM_UP_MS[isLong ? "loneWrites" : "others"] });
+  }
+}
+
+async function takeTurns(
+  { quick }: BenchContext,
+  sides: ReadonlyMap<Side, Trio["request"]>,
+  [operation, callers]: Workload,
+): Promise<Map<Side, number[]>> {
+  const [turns, durationMs] = quick ? [6, 300] : [14, 400];
+  const rates = new Map(sides.keys().map((side) => [side, [] as number[]]));
+  // A side leaves the next one its dirty pages and its lagging followers, so the order alternates.
+  for (let turn = 0; turn < turns; turn++) {
+    for (const [side, request] of turn % 2 === 0 ? sides : [...sides].toReversed())
+      rates.get(side)!.push((await request({ operation, callers, durationMs })).perSecond);
+  }
+  return rates;
+}
+
+/** Records the series and the goals, and returns the rows of the table. */
+function report(
+  { goals, series }: BenchContext,
+  shape: Shape,
+  [operation, callers, required = {}]: Workload,
+  rates: ReadonlyMap<Side, number[]>,
+): string[][] {
+  const name = `${operation === "write" ? "writes" : `${operation} reads`}, ${round(callers)} ${callers === 1 ? "caller" : "callers"}`;
+  const hashicorp = rates.get("hashicorp")!;
+  // VerifyLeader also counts the replies to heartbeats that were sent before it, so it can take less than a round trip.
+  const isPerRoundTrip = shape === "zones" && operation !== "write";
+  const base = isPerRoundTrip ? hashicorp.map(() => (1_000 * callers) / ZONE_DELAYS.roundTripMs) : hashicorp;
+  const unit = isPerRoundTrip ? "per round trip and caller" : "vs. hashicorp/raft";
+  const addGoal = (subject: string, ratios: number[], minimum: number | undefined): void => {
+    if (minimum !== undefined)
+      goals.push(summarize(`${shape}, ${subject}`, ratios, { unit: "x", required: minimum, comparison: "atLeast" }));
+  };
+  for (const side of ["machine", "keys"] as const) {
+    const [ours, follower] = [rates.get(side)!, rates.get(`${side} on a follower`)!];
+    series[`${shape === "zones" ? "zones, " : ""}${side}: ${name}`] = { ours, follower, hashicorp };
+    addGoal(`${side}: ${name}, ${unit}`, ratiosOf(ours, base), required[side]);
+  }
+  addGoal(
+    `machine: ${name}, vs. keys`,
+    ratiosOf(rates.get("machine")!, rates.get("keys")!),
+    required["machine relative to keys"],
+  );
+  return [
+    [`${name} (1/s)`, ...rates.values().map((each) => round(median(each)))],
+    [`  ${unit}`, ...rates.values().map((each) => round(median(ratiosOf(each, base))))],
+  ];
 }
 
 /** A leader asks only one follower to confirm a read, so it must turn to the other when that one stops. */
@@ -161,7 +178,7 @@ async function measureReadLatency({ print }: BenchContext, { members }: Trio): P
 
 /** Ten million commands on a state of constant size, with the default options. */
 export async function measureMachineEndurance(context: BenchContext): Promise<void> {
-  await using trio = await startOurs(context, "machine");
+  await using trio = await startTrio(context.directoryPrefix, ourMember("machine"));
   const maxCalls = context.quick ? 100_000 : 1_000_000;
   const rows: string[][] = [];
   for (let step = 1; step <= 10; step++) {

@@ -8,6 +8,7 @@ import (
 	"log"
 	"maps"
 	"math/rand/v2"
+	"net"
 	"os"
 	"strconv"
 	"strings"
@@ -86,12 +87,14 @@ func openNode(directory, address string, addresses []string, state *ledger) *raf
 	check(os.MkdirAll(directory, 0o700))
 	store, err := wal.Open(directory)
 	check(err)
-	cached, err := raft.NewLogCache(4096, store)
+	delays := readDelays()
+	cached, err := raft.NewLogCache(4096, delayedStore{store, delays})
 	check(err)
 	snapshots, err := raft.NewFileSnapshotStore(directory, 1, io.Discard)
 	check(err)
-	transport, err := raft.NewTCPTransport(address, nil, 3, 10*time.Second, io.Discard)
+	listener, err := net.Listen("tcp", address)
 	check(err)
+	transport := raft.NewNetworkTransport(delayedStream{listener, delays}, 3, 10*time.Second, io.Discard)
 
 	var members raft.Configuration
 	for _, each := range addresses {
