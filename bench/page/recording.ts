@@ -17,8 +17,8 @@ export interface Recording {
 /** Each is a script of package.json, and its arguments. */
 export const PARTS: readonly string[] = [
   ...[
-    "machines",
-    "hashicorp",
+    "zones",
+    "loopback",
     "application,follower",
     "bullmq",
     "cache",

@@ -17,13 +17,14 @@ import { Wakeup } from "../../../host/async/wakeup.ts";
 import { nextBackoff } from "../../../host/time/backoff.ts";
 import { MACHINE_BACKOFF_MS_MAX, MACHINE_BACKOFF_MS_MIN, MACHINE_CHECK_INTERVAL_MS, SMALL_STATE_BYTES_MAX } from "../limits.ts";
 import { countVotes, votersOf, type Tally } from "./electorate.ts";
-import { encodingError, migrationError, type CheckRequest, type LogFollower } from "./log-follower.ts";
+import type { CheckRequest, LogFollower } from "./log-follower.ts";
 import { FORMAT_COMMAND, MACHINE_FORMAT, MACHINE_FORMAT_LEVEL, type MachineLogEntry } from "../format.ts";
 import type { EntryPosition } from "./machine-log.ts";
 import type { MachineReplica } from "./machine-replica.ts";
 import type { MachineRuntime } from "./machine-runtime.ts";
 import { writeMachineSnapshot, type SnapshotContents } from "./machine-snapshots.ts";
 import type { ProcessRegistry } from "./process-registry.ts";
+import { encodingError, migrationError } from "./replica-errors.ts";
 
 /** A state that takes longer to encode is not encoded by all processes at once, however small it is. */
 const SMALL_STATE_ENCODE_MS_MAX = 20;

@@ -6,7 +6,7 @@
  */
 import type { Revision } from "../../../client/kv.ts";
 import { isOutage } from "../../../client/scope/feature-errors.ts";
-import { EngineError, incompatibleError, invalidArgument, messageOf } from "../../../errors.ts";
+import { EngineError, incompatibleError, messageOf } from "../../../errors.ts";
 import { bestEffort } from "../../../host/best-effort.ts";
 import { nextBackoff } from "../../../host/time/backoff.ts";
 import { MACHINE_BACKOFF_MS_MAX, MACHINE_BACKOFF_MS_MIN, MACHINE_HUNG_MS } from "../limits.ts";
@@ -25,6 +25,8 @@ import { readStoredMachine, type SnapshotContents } from "./machine-snapshots.ts
 import type { Steps } from "./encodable-state.ts";
 import { CommandProbation } from "./command-probation.ts";
 import type { ProcessRegistry, RegisteredProcess } from "./process-registry.ts";
+import { encodingError, migrationError, missingCommandError, missingVersionError } from "./replica-errors.ts";
+import { newerVersionError, outvotedError, splitError } from "./replica-errors.ts";
 import { decodeSnapshot } from "./snapshot-contents.ts";
 import type { TimerRow } from "./timer-table.ts";
 
@@ -39,9 +41,6 @@ const ENTRY_OVERHEAD_BYTES = 256;
 /** A retry is unlikely to come later than this. */
 const IDEMPOTENCY_WARNING_MS = 60_000;
 
-const DIVERGENCE_CAUSES =
-  "Either a command is not deterministic, a query has changed the state, or the commands have changed without a new version. " +
-  "In that case, deploy the earlier code as previous";
 const NO_ENTRIES = { commands: 0, verified: 0, checkStored: 0, confirmed: 0, milestone: 0 };
 
 type Entry<Kind> = MachineLogEntry & { readonly kind: Kind };
@@ -237,7 +236,7 @@ export class LogFollower {
     this.hasRivals = rivals.length > 0;
     this.#isJoining = mustWait;
     this.needsHelp = rules === undefined;
-    this.#setStatus(rules === undefined ? this.#missingVersionError(position.version) : undefined);
+    this.#setStatus(rules === undefined ? missingVersionError(this.#runtime.code, position.version) : undefined);
   }
 
   /** Returns whether an older process may have returned a result that no verdict has settled, and that differs here. */
@@ -323,8 +322,8 @@ export class LogFollower {
     // Code with neither previous nor migrate may be a later release, which has dropped a migration that this state still needs.
     const next = code.versions.get(version + 1);
     const rules = code.versions.get(version) ?? (next?.migrate && next);
-    if (version > code.newest.version) throw this.#newerVersionError(version);
-    if (rules === undefined) throw new StuckError(this.#missingVersionError(version), manifest.revision + 1);
+    if (version > code.newest.version) throw newerVersionError(this.#runtime.code, version);
+    if (rules === undefined) throw new StuckError(missingVersionError(this.#runtime.code, version), manifest.revision + 1);
     const decoding = decodeSnapshot(rules, manifest, chunks, log.clockOffsetMs());
     const snapshot = await this.#runtime.runSliced(decoding).catch((error: unknown) => {
       const message = `machine ${code.name} cannot decode its snapshot (${messageOf(error)}); a new codec needs a new version`;
@@ -438,7 +437,7 @@ export class LogFollower {
   ): Slices<MachineOutcome[]> {
     const { commands, version } = entry;
     const { position, rules, idempotencyKeys } = replica;
-    if (rules === undefined) throw new StuckError(this.#missingVersionError(version), revision);
+    if (rules === undefined) throw new StuckError(missingVersionError(this.#runtime.code, version), revision);
     const { log } = this.#runtime;
     const isLive = replica === this.replica;
     const outcomes: MachineOutcome[] = [];
@@ -518,11 +517,7 @@ export class LogFollower {
   }
 
   #skipUnknown(replica: MachineReplica, name: string, revision: Revision): MachineOutcome {
-    const { version } = replica.position;
-    const message =
-      `machine ${this.#runtime.code.name} has the command ${name} in its log, which this code of version ${version} lacks. ` +
-      "Deploy the code that has it, and raise the version whenever you add or remove a command";
-    const error = incompatibleError(message, "machine command", name, `version ${version}`);
+    const error = missingCommandError(this.#runtime.code.name, name, replica.position.version);
     if (!this.acceptsDivergence) throw new StuckError(error, revision);
     this.last.milestone = revision;
     replica.forgetChanges();
@@ -580,10 +575,7 @@ export class LogFollower {
     this.last.milestone = revision;
     replica.forgetChanges();
     if (this.acceptsDivergence) return this.#runtime.warn("accepted a state that differs from the recorded one");
-    const message =
-      `machine ${this.#runtime.code.name} has diverged in this process: its digest at revision ${revision} is ${own}, ` +
-      `but ${digest} was recorded. It serves again once it has reloaded. ${DIVERGENCE_CAUSES}`;
-    throw new StuckError(new EngineError("UNAVAILABLE", message, { reason: "corrupt" }), revision);
+    throw new StuckError(outvotedError(this.#runtime.code.name, revision, own, digest), revision);
   }
 
   *#applyFormat(replica: MachineReplica, format: number, revision: Revision): Slices<void> {
@@ -596,7 +588,7 @@ export class LogFollower {
   *#applyUpgrade(replica: MachineReplica, { version }: Entry<"upgrade">, revision: Revision): Slices<boolean> {
     if (version !== replica.position.version + 1) return false;
     const next = this.#runtime.code.versions.get(version);
-    if (next === undefined) throw this.#newerVersionError(version);
+    if (next === undefined) throw newerVersionError(this.#runtime.code, version);
     try {
       yield* this.#slice(replica.migrate(next));
       return true;
@@ -607,49 +599,4 @@ export class LogFollower {
       this.last.milestone = revision;
     }
   }
-
-  #newerVersionError(version: number): EngineError {
-    const { name, newest } = this.#runtime.code;
-    const message =
-      `machine ${name} is at version ${version}, but this code has version ${newest.version}. Deploy code that has version ` +
-      `${version}. A machine never goes back, so to undo that version, release the old rules as version ${version + 1}`;
-    return incompatibleError(message, "machine version", String(version), String(newest.version));
-  }
-
-  #missingVersionError(version: number): EngineError {
-    const { name, newest, versions } = this.#runtime.code;
-    /**
-     * @message still needs the rules of version
-     * @message is at version
-     * @message in its log, which this code of version
-     * This process lacks code that the machine needs. Changing the code (docs/state-machines.md#release-a-second-version)
-     * explains what to deploy.
-     */
-    const message =
-      `machine ${name} still needs the rules of version ${version}, for a process that runs it or for its stored state. ` +
-      `Pass that definition as previous of version ${version + 1}`;
-    const oldest = newest.version - versions.size + 1;
-    return incompatibleError(message, "machine version", String(version), `${oldest} to ${newest.version}`);
-  }
-}
-
-export function migrationError(version: number, cause: unknown): EngineError {
-  return invalidArgument("migrate", `version ${version} cannot take effect, because it threw: ${messageOf(cause)}`, { cause });
-}
-
-export function encodingError(cause: unknown): EngineError {
-  /**
-   * @message the state cannot be encoded, so the log keeps growing
-   * The machine's codec throws, or a command without rollback has stored something else than plain data. Nothing is lost, but
-   * opening takes ever longer. Fix the state with a command, or release a version with another codec. If the message mentions
-   * 1.0.0-rc.5, finalize the upgrade (docs/cluster.md#finalize-the-upgrade) instead.
-   */
-  return invalidArgument("codec", `the state cannot be encoded, so the log keeps growing: ${messageOf(cause)}`, { cause });
-}
-
-function splitError(name: string, revision: Revision): EngineError {
-  const message =
-    `the processes of machine ${name} have diverged at revision ${revision}, and no state has a majority. They serve again ` +
-    `once one has, so close the machine in the process that is wrong, or open it in another. ${DIVERGENCE_CAUSES}`;
-  return new EngineError("UNAVAILABLE", message, { reason: "corrupt" });
 }
