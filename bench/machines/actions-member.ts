@@ -6,7 +6,7 @@ const [dataDir, size] = process.argv.slice(2) as [string, string];
 const timers = Number(size);
 const CALLS = 200;
 const BULK = 10_000;
-const IDLE_MS = 3_000;
+const IDLE_SECONDS = 9;
 const PATIENT = { timeoutMs: 600_000 };
 
 const definition = defineMachine({
@@ -30,12 +30,14 @@ const machine = await engine.machine(definition);
 const remote = await engine.remoteMachine<typeof definition>("actions");
 const lock = await engine.lock("lock");
 
-async function idleCpuMs(): Promise<number> {
-  await sleep(IDLE_MS);
-  const before = process.cpuUsage();
-  await sleep(IDLE_MS);
-  const { user, system } = process.cpuUsage(before);
-  return (user + system) / IDLE_MS;
+/** A median, because V8 collects the whole heap once when a process becomes idle. */
+function idleCpuMs(): Promise<number> {
+  return medianOf(IDLE_SECONDS, async () => {
+    const before = process.cpuUsage();
+    await sleep(1_000);
+    const { user, system } = process.cpuUsage(before);
+    return (user + system) / 1_000;
+  });
 }
 
 async function timeMs(work: () => Promise<unknown>): Promise<number> {

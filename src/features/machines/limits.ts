@@ -34,6 +34,10 @@ export const EFFECT_POLICY_DEFAULT: Readonly<Record<"maxAttempts" | "attemptTime
   attemptTimeoutMs: 300_000,
 };
 
+// client/log-poller.ts
+/** While others write, a process that waits for nothing fetches their entries this often. Its eventual queries lag by as much. */
+export const MACHINE_PAGE_INTERVAL_MS = 10;
+
 // client/machine-log.ts
 /** A process that sends commands compares its clock with the cluster's this often. */
 export const MACHINE_TIME_REFRESH_MS = 10_000;

@@ -23,6 +23,10 @@ type FeedEvent = { readonly kind: "command" | "reset"; readonly revision: Revisi
 export class CommandFeed {
   readonly #readers = new Set<FeedReader>();
 
+  get hasReaders(): boolean {
+    return this.#readers.size > 0;
+  }
+
   /** The iteration ends with `ended`, and throws its reason unless that is CLOSED. */
   subscribe(ended: Cancellation, signal: AbortSignal | undefined): AsyncIterable<FeedEvent> {
     if (this.#readers.size >= MACHINE_WAITERS_MAX) {

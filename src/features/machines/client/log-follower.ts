@@ -5,7 +5,6 @@
  * discarded. If loading it again ends the same way, the process asks the others for a snapshot beyond that entry.
  */
 import type { Revision } from "../../../client/kv.ts";
-import { isOutage } from "../../../client/scope/feature-errors.ts";
 import { EngineError, incompatibleError, messageOf } from "../../../errors.ts";
 import { bestEffort } from "../../../host/best-effort.ts";
 import { nextBackoff } from "../../../host/time/backoff.ts";
@@ -18,6 +17,7 @@ import { rivalsOf } from "./electorate.ts";
 import type { MachineOutcome } from "./idempotency-table.ts";
 import { checkFormat, corruptMachineError, decodeLogEntry } from "../format.ts";
 import type { DecodedEntry, LoggedCommand, MachineLogEntry, ReplayRecord } from "../format.ts";
+import { LogPoller } from "./log-poller.ts";
 import { entryOfKey, type EntryPosition, type StoredEntry } from "./machine-log.ts";
 import { commandOfTimer, MachineReplica } from "./machine-replica.ts";
 import type { MachineRuntime } from "./machine-runtime.ts";
@@ -32,10 +32,6 @@ import type { TimerRow } from "./timer-table.ts";
 
 /** Reading the clock costs a tenth as much as a fast command. */
 const COMMANDS_PER_CLOCK_READ = 8;
-/** How long a poll of the log waits for an entry. */
-const POLL_WAIT_MS = 30_000;
-/** How long the only writer waits for its next entry, before it polls for those of others after all. */
-const OWN_ENTRY_WAIT_MS = 50;
 /** About what an entry takes in the store beside its value. */
 const ENTRY_OVERHEAD_BYTES = 256;
 /** A retry is unlikely to come later than this. */
@@ -286,33 +282,16 @@ export class LogFollower {
   }
 
   async #followRecords(replica: MachineReplica): Promise<never> {
-    const { log, host, stopped } = this.#runtime;
-    const options = { consistency: "eventual", waitMs: POLL_WAIT_MS, signal: stopped.signal } as const;
-    for (let isOnlyWriter = false; ;) {
-      const own: StoredEntry | undefined = isOnlyWriter ? await this.#awaitOwnEntry() : undefined;
-      let entries: readonly StoredEntry[] = [];
-      try {
-        entries = own === undefined ? (await log.readPage(this.#lastRecord, options)).entries : [own];
-      } catch (error) {
-        if (!isOutage(error) || stopped.isCancelled()) throw error;
-        await stopped.sleep(host.clock, MACHINE_BACKOFF_MS_MIN);
-      }
-      for (const entry of entries) {
+    const poller = new LogPoller(this.#runtime, {
+      isSending: () => this.#listener.isSending(),
+      isAwaited: () => this.#runtime.waits.conditionCount > 0 || this.#feed.hasReaders || this.needsConfirmation,
+    });
+    for (;;) {
+      for (const entry of await poller.next(this.#lastRecord)) {
         const applying = this.#apply(replica, entry);
         if (applying !== undefined) await applying;
       }
-      isOnlyWriter = entries.length > 0 && entries.every(({ key }) => key.includes(log.session));
     }
-  }
-
-  /** Resolves with this process's next entry, if none of another precedes it. That saves a poll, a third of the cost. */
-  async #awaitOwnEntry(): Promise<StoredEntry | undefined> {
-    const { log, waits } = this.#runtime;
-    // The callers that the last entry has settled make their next calls meanwhile.
-    await this.#runtime.nextIteration();
-    const isOver = (): boolean => (log.ownEntry?.revision ?? 0) > this.#lastRecord || !this.#listener.isSending();
-    await waits.until(isOver, OWN_ENTRY_WAIT_MS).catch(() => {});
-    return log.ownEntry?.previousRevision === this.#lastRecord ? log.ownEntry : undefined;
   }
 
   async #load(): Promise<{ readonly replica: MachineReplica; readonly revision: Revision }> {

@@ -321,8 +321,12 @@ class MachineHandle {
   }
 
   query<T>(...rest: CallbackLast<MachineQueryOptions, (state: object) => T>): Promise<T> {
-    const [options, read] = withOptions(rest);
-    return this.#queries.query(options, read);
+    try {
+      const [options, read] = withOptions(rest);
+      return this.#queries.query(options, read);
+    } catch (error) {
+      return Promise.reject(error as Error);
+    }
   }
 
   watchQuery<T>(...rest: CallbackLast<Pick<CallOptions, "signal">, (state: object) => T>): AsyncIterable<unknown> {

@@ -17,6 +17,7 @@ import { mapKey, mapKeyToBytes } from "../../../core/bytes.ts";
 import type { Codec } from "../../../core/kv/declarations/layout.ts";
 import { HEADER_BYTES, recordKey } from "../../../core/kv/unversioned/record-format.ts";
 import { EngineError } from "../../../errors.ts";
+import { Wakeup } from "../../../host/async/wakeup.ts";
 import { randomSecret } from "../../../host/random.ts";
 import type { Consistency } from "../../../protocol/public-types.ts";
 import { LOG_HEAD, LOG_PAGE, type LogHead, type LogLookup } from "../commands/log-queries.ts";
@@ -85,12 +86,14 @@ export class MachineLog {
   createdAt: Revision = 0;
   /** The last entry of format 2 that this handle has appended, and the revision that it follows. */
   ownEntry: (StoredEntry & { readonly previousRevision: Revision }) | undefined;
+  /** Notified by each append and each read of the head, whose callers go on to wait for entries. */
+  readonly used: Wakeup;
   readonly #host: FeatureHost;
   readonly #calls: InternalCalls;
   readonly #prefix: Uint8Array;
   readonly #recordKey: Uint8Array;
-  /** The read that the queries without options share, until it is sent. */
-  #nextHead: Promise<Head> | undefined;
+  /** The reads that queries share if they have no option but the same consistency, until they are sent. */
+  readonly #nextHeads = new Map<Consistency | undefined, Promise<Head>>();
   readonly #reader = new ByteReader();
   #sequence = 0;
   /** The cluster's time minus the monotonic clock. A process with a wrong clock must not move the machine's time for good. */
@@ -106,6 +109,7 @@ export class MachineLog {
     this.#recordKey = recordKey(this.#prefix, TAG_LOG).slice();
     this.keys = keys;
     this.session = randomSecret(host.random);
+    this.used = new Wakeup(host.clock);
     this.#host = host;
     this.#timeOffsetMs = host.clock.wallNow() - this.elapsedNow();
   }
@@ -136,6 +140,7 @@ export class MachineLog {
   async append(key: string, entry: MachineLogEntry | Uint8Array, options: AppendOptions): Promise<EntryPosition | undefined> {
     const { format, lastRevision, signal, timeoutMs } = options;
     const { head, log, clock } = this.keys;
+    this.used.notify();
     const value = packValue("kind" in entry ? encodeLogEntry(entry) : entry);
     const [compare, success] = [[this.exists, ...(options.compare ?? [])], [...(options.also ?? [])]];
     const sentAt = this.elapsedNow();
@@ -193,13 +198,17 @@ export class MachineLog {
   /** Returns the revision of the last entry, as recent as the options require. */
   readHead(format: MachineFormat, options: ReadOptions): Promise<Head> {
     if (format === 1) return this.client.get(this.keys.head, options).then(headOfKey);
+    this.used.notify();
     const { consistency, maxStalenessMs, signal, timeoutMs } = options;
-    if ((consistency ?? maxStalenessMs ?? signal ?? timeoutMs) !== undefined) return this.#readHeadNow(options);
-    return (this.#nextHead ??= Promise.resolve().then(() => {
-      this.#nextHead = undefined;
-      return this.#readHeadNow({});
-    }));
+    if ((maxStalenessMs ?? signal ?? timeoutMs) !== undefined) return this.#readHeadNow(options);
+    return this.#nextHeads.getOrInsertComputed(consistency, this.#readHeadSoon);
   }
+
+  readonly #readHeadSoon = (consistency: Consistency | undefined): Promise<Head> =>
+    Promise.resolve().then(() => {
+      this.#nextHeads.delete(consistency);
+      return this.#readHeadNow({ consistency });
+    });
 
   #readHeadNow(options: ReadOptions): Promise<Head> {
     const { consistency, maxStalenessMs } = this.#calls.context.checkRead(options, READ_OPTIONS);

@@ -69,17 +69,19 @@ export class MachineQueries {
     if (isCurrent) this.#confirmedAt = requestedAt;
   }
 
-  async query<T>(options: MachineQueryOptions, read: (state: object) => T): Promise<T> {
+  /** May throw instead of rejecting. */
+  query<T>(options: MachineQueryOptions, read: (state: object) => T): Promise<T> {
     checkOptions(options, KNOWN_QUERY, "options");
     checkCallback(read, "read");
     this.#throwUnlessUsable();
-    const follower = this.#follower;
+    const { serving, isMidEntry, needsConfirmation } = this.#follower;
     const isLocal = this.#isLocalQuery(options);
     // The end of an entry depends on nothing but this thread, so it needs no timeout.
-    while (isLocal && follower.isMidEntry) await this.#wait(() => !follower.isMidEntry, WITHOUT_TIMEOUT, 0);
-    if (isLocal && follower.serving !== undefined && !follower.needsConfirmation)
-      return this.#guard.run(read, follower.serving.queryTarget);
-    return await this.whenCurrent(options, isLocal, (replica) => this.#guard.run(read, replica.queryTarget));
+    if (isLocal && isMidEntry)
+      return this.#wait(() => !this.#follower.isMidEntry, WITHOUT_TIMEOUT, 0).then(() => this.query(options, read));
+    if (isLocal && serving !== undefined && !needsConfirmation)
+      return Promise.resolve(this.#guard.run(read, serving.queryTarget));
+    return this.whenCurrent(options, isLocal, (replica) => this.#guard.run(read, replica.queryTarget));
   }
 
   /** Calls `read` between two entries, and resolves once no verdict can retract what it has seen. */
