@@ -123,14 +123,7 @@ for (const full of ["the leader", "a follower", "every member"] as const) {
     );
     await (await cluster.leader()).delete({ prefix: "k" });
     await until(cluster, "space is available", () => cluster.engines.every((member) => member.state.kind === "ready"));
-    // A member whose log had space until now finds its disk full only with these writes, and then reclaims its own files.
-    for (const engine of cluster.engines) {
-      const put = (): Promise<unknown> => engine.put(`after ${engine.name}`, VALUE);
-      await put().catch(async () => {
-        await until(cluster, "space is available again", () => engine.state.kind === "ready");
-        await put();
-      });
-    }
+    for (const engine of cluster.engines) await engine.put(`after ${engine.name}`, VALUE);
     assert.equal((await follower.range({ all: true })).kvs.length, 3);
     await cluster.close();
   });
