@@ -73,6 +73,8 @@ export abstract class CallSender {
   abstract finishWrite(waiter: WriteWaiter): void;
   /** Reports how many jobs or locks the last write acquires or releases. This may send the batch before the tick ends. */
   onCostlyWork(_count: number): void {}
+  /** Sends at the end of this tick, also the calls of callbacks that are already deferred. Those would wait for the next. */
+  flushSoon(): void {}
   /** Reads one key, batched with the other reads of this tick. */
   abstract read(key: Uint8Array, options: Freshness, waiter: ReadWaiter): void;
   /** Sends an unbatched request, whose response has its own kind. */

@@ -414,7 +414,7 @@ export class Calls extends CallSender {
   }
 
   /** Schedules a flush at the end of the tick, even if only onFlush has something to send. */
-  flushSoon(): void {
+  override flushSoon(): void {
     if (this.#isFlushScheduled) return;
     this.#isFlushScheduled = true;
     this.#issuedAt = this.#options.clock.now();

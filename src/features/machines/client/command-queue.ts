@@ -214,7 +214,7 @@ export class CommandQueue {
   flushSoon(): void {
     if (this.#isFlushScheduled || this.#batch !== undefined || this.#queued.length === 0) return;
     this.#isFlushScheduled = true;
-    this.#runtime.host.clock.defer(this.#flush);
+    this.#runtime.log.appendSoon(this.#flush);
   }
 
   readonly #flush = (): void => {

@@ -169,6 +169,12 @@ export class MachineLog {
     return { revision, storeRevision };
   }
 
+  /** Runs `append` at the end of the tick, and sends its entry without another iteration of the event loop. */
+  appendSoon(append: () => void): void {
+    this.#host.clock.defer(append);
+    this.#calls.context.calls.flushSoon();
+  }
+
   /** Returns the entries of format 2 that follow `after`, or the first of them. Rejects with COMPACTED if they are gone. */
   async readPage(after: Revision, options: LookupOptions): Promise<{ entries: StoredEntry[]; lastRevision: Revision }> {
     const { createdAt, keys } = this;
