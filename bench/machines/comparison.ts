@@ -1,7 +1,7 @@
 /**
  * Balances of 10,000 accounts in three processes, as a state machine and as keys, beside hashicorp/raft. Every side syncs each
  * write on a majority. The sides take turns, and a result is the median of the ratios within a turn. Our machine takes its
- * snapshots and compares its digests as it always does. For one caller, floor.ts runs too, which has only our threads and sockets.
+ * snapshots and compares its digests as it always does. For one caller, floor.ts runs too, with only our threads and sockets.
  *
  * hashicorp/raft serves callers only on its leader, so ours on a follower are compared with those.
  */

@@ -1,5 +1,5 @@
 /**
- * Fetches the entries of format 2 as they are appended. Each poll wakes this thread and the node's, so it saves those that it can:
+ * Fetches the entries of format 2 as they are appended. Each poll wakes this thread and the node's, so it avoids polls:
  * the only writer applies its entries as it has sent them, and a process that waits for nothing fetches a burst in larger pages.
  */
 import type { Revision } from "../../../client/kv.ts";
