@@ -2,7 +2,7 @@
  * The changes that a state can undergo. A commit and the loading of a snapshot apply them with the same code, so a process
  * that loads a delta ends up with the state of the one that wrote it.
  */
-import { kindOfValue } from "./machine-values.ts";
+import { kindOfValue, type ValueKind } from "./machine-values.ts";
 
 /** Each has a target, a key and a value. The numbers are stored in snapshots. */
 export const Change = {
@@ -29,8 +29,13 @@ type Collection = Map<unknown, unknown> | Set<unknown>;
 const SPREAD_MAX = 8_192;
 
 /** Applies any change but ROOT and FILL. */
-export function applyChange(target: object, change: Change, key: unknown, value: unknown): void {
-  const kind = kindOfValue(target);
+export function applyChange(
+  target: object,
+  change: Change,
+  key: unknown,
+  value: unknown,
+  kind: ValueKind = kindOfValue(target),
+): void {
   if (change === Change.SET) {
     if (kind === "map" || kind === "set") setEntry(target as Collection, kind, key, value);
     else (target as Record<string, unknown>)[key as string] = value;

@@ -71,6 +71,11 @@ export abstract class Draft<Target extends object = object> implements ProxyHand
   /** Leaves the target as it was before the command. */
   undo(): void {}
 
+  /** Returns whether it now equals a new draft of its target. An object that has changed may get another kind of stand-in. */
+  reset(): boolean {
+    return !this.isWritten;
+  }
+
   checkOpen(): void {
     if (!this.host.isOpen) throw new TypeError("a machine's state can be used only until its command returns");
   }
@@ -442,6 +447,12 @@ abstract class CollectionDraft<Target extends Map<unknown, unknown> | Set<unknow
   get size(): number {
     this.checkOpen();
     return this.target.size + this.growth;
+  }
+
+  override reset(): boolean {
+    this.changes = undefined;
+    this.isWritten = false;
+    return true;
   }
 
   /** Like the collection's own iterator, it sees the changes that are made while it runs. */

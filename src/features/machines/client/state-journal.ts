@@ -59,7 +59,8 @@ export class StateJournal implements DraftHost {
   #written: Draft[] | undefined;
   #fresh: Set<object> | undefined;
   /** What prepare() has found: the target, kind, key and value of each change, and what to store for each fresh object. */
-  #changes: unknown[] = [];
+  readonly #changes: unknown[] = [];
+  #changesEnd = 0;
   #stored: Map<object, object> | undefined;
   #nextId: number;
   #addedBytes = 0;
@@ -72,16 +73,16 @@ export class StateJournal implements DraftHost {
 
   /**
    * Starts the next command, after a commit or a rollback. No other journal of the state may have been used in between. A draft
-   * that has no changes equals a new one, so keeping it affects no hash.
+   * is kept only if it equals a new one, so that affects no hash.
    */
   reopen(): void {
     const [reached, drafts] = [this.#reached, this.#firstDrafts];
     let kept = 0;
-    while (kept < drafts.length && !drafts[kept]!.isWritten) kept++;
+    while (kept < drafts.length && drafts[kept]!.reset()) kept++;
     while (drafts.length > kept) drafts.pop();
     while (reached.length > 2 * kept) reached.pop();
-    this.#flat = [];
-    this.#changes = [];
+    if (this.#flat.length > 0) this.#flat = [];
+    this.#changesEnd = 0;
     this.#untracked = this.#originals = this.#leaves = this.#written = this.#fresh = this.#stored = undefined;
     this.hash = this.cost = this.#addedBytes = 0;
     this.#nextId = this.#log?.nextId ?? 0;
@@ -165,7 +166,9 @@ export class StateJournal implements DraftHost {
 
   onFirstWrite(draft: Draft): void {
     draft.isWritten = true;
-    (this.#written ??= []).push(draft);
+    // A first push would allocate space for 17.
+    if (this.#written === undefined) this.#written = [draft];
+    else this.#written.push(draft);
   }
 
   /** Whether the command has written to the state so far. */
@@ -221,7 +224,11 @@ export class StateJournal implements DraftHost {
     this.hash = mixHash(mixHash(this.hash, path), change);
     const storedKey = this.#toStored(key);
     const stored = change === Change.INSERT ? (value as unknown[]).map((each) => this.#toStored(each)) : this.#toStored(value);
-    this.#changes.push(target, change, storedKey, stored);
+    const changes = this.#changes;
+    changes[this.#changesEnd++] = target;
+    changes[this.#changesEnd++] = change;
+    changes[this.#changesEnd++] = storedKey;
+    changes[this.#changesEnd++] = stored;
   }
 
   /** Returns what the state keeps for a value, and hashes it. The contents of a fresh object follow in #adopt(). */
@@ -289,7 +296,7 @@ export class StateJournal implements DraftHost {
   commit(): boolean {
     const [log, changes] = [this.#log, this.#changes];
     this.#close();
-    for (let at = 0; at < changes.length; at += 4) {
+    for (let at = 0; at < this.#changesEnd; at += 4) {
       const [target, change] = [changes[at] as object, changes[at + 1] as Change];
       if (log === undefined) applyChange(target, change, changes[at + 2], changes[at + 3]);
       else log.apply(target, change, changes[at + 2], changes[at + 3]);
@@ -298,7 +305,7 @@ export class StateJournal implements DraftHost {
     log?.onCommit(this.#nextId, this.#addedBytes);
     // A delta would lack the changes that the journal has not seen.
     if (!this.isComplete) log?.forget();
-    return !this.isComplete || changes.length > 0 || (this.#leaves?.length ?? 0) > 0;
+    return !this.isComplete || this.#changesEnd > 0 || (this.#leaves?.length ?? 0) > 0;
   }
 
   rollBack(): void {

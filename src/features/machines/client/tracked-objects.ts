@@ -71,8 +71,9 @@ export class Tracked extends Adopter {
   /** Like applyChange(), and keeps the size and the key history up to date. */
   static change(target: object, change: Change, key: unknown, value: unknown): void {
     const isAdded = change === Change.SET;
-    const isResized = kindOfValue(target) === "object" && Object.hasOwn(target, key as string) !== isAdded;
-    applyChange(target, change, key, value);
+    const kind = kindOfValue(target);
+    const isResized = kind === "object" && Object.hasOwn(target, key as string) !== isAdded;
+    applyChange(target, change, key, value, kind);
     if (!isResized || !(#size in target)) return;
     const size = (target.#size += isAdded ? 1 : -1);
     const history = size < LISTED_KEYS_MAX ? undefined : KEY_HISTORIES.get(target);
