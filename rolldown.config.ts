@@ -193,25 +193,6 @@ const useBundledPackages: Plugin = {
   resolveId: (source) => (BUNDLED_PACKAGES.includes(source) ? { id: `./${source}.cjs`, external: true } : null),
 };
 
-/**
- * An `import` of a built-in module reads all of its lazy exports, and so makes each thread load dozens of internal modules that
- * we never use. This binds the same names without reading the others. A namespace remains a copy, which later patches of the
- * module do not reach.
- */
-const bindBuiltinsLazily: Plugin = {
-  name: "bind-builtins-lazily",
-  renderChunk: (code) =>
-    code.replaceAll(/^import (.+) from ("node:(?:crypto|fs|net|process|stream|util)");$/gm, (_, bindings: string, id: string) => {
-      const builtin = `process.getBuiltinModule(${id})`;
-      if (!bindings.startsWith("* as ")) return `const ${splitBindings(bindings, builtin)};`;
-      return `const ${bindings.slice("* as ".length)} = Object.create(${builtin}, Object.getOwnPropertyDescriptors(${builtin}));`;
-    }),
-};
-
-/** Turns `fs, { a as b }` into `fs = builtin, { a: b } = builtin`. */
-const splitBindings = (bindings: string, builtin: string): string =>
-  bindings.replaceAll(/\{.*\}|[\w$]+/g, (binding) => `${binding.replaceAll(" as ", ": ")} = ${builtin}`);
-
 export const INPUT_OPTIONS: InputOptions = {
   cwd: root,
   platform: "node",
@@ -262,7 +243,7 @@ export default (): BuildOptions[] => [
     input: inputOf({ ...ENTRY_POINTS.library, ...ENTRY_POINTS.cli, ...ENTRY_POINTS.threads }),
     external,
     makeAbsoluteExternalsRelative: false,
-    plugins: [keepCommonJs, useX509Bundle, bindBuiltinsLazily],
+    plugins: [keepCommonJs, useX509Bundle],
     output: { ...shared, format: "esm", codeSplitting },
   },
   // Each worker is self-contained, because an application's bundler copies it as a single file.
@@ -271,7 +252,6 @@ export default (): BuildOptions[] => [
     input: { [name]: sourcePath(source) },
     // The backup thread loads the application's driver, if it can.
     external: ["pg", "postgres"],
-    plugins: [bindBuiltinsLazily],
     output: { ...output, format: "esm", entryFileNames: "[name].mjs", codeSplitting: false, postFooter: licenses },
   })),
   ...Object.entries(ENTRY_POINTS.loaders).map(([name, source]): BuildOptions => ({

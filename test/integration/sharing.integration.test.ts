@@ -12,6 +12,7 @@ import fs, {
   symlinkSync,
   writeFileSync,
 } from "node:fs";
+import { syncBuiltinESMExports } from "node:module";
 import type { Socket } from "node:net";
 import path from "node:path";
 import { PassThrough } from "node:stream";
@@ -306,8 +307,11 @@ test("an election is repeated if the previous host removes its directory meanwhi
     isRemoved = true;
     return stats;
   });
-  // The package binds the functions of node:fs as it loads.
-  await open(t, dataDir, {}, await importCopy()).finally(() => injected.mock.restore());
+  syncBuiltinESMExports();
+  await open(t, dataDir).finally(() => {
+    injected.mock.restore();
+    syncBuiltinESMExports();
+  });
   assert.ok(isRemoved && existsSync(socketOf(dataDir)));
 });
 
