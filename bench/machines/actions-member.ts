@@ -1,4 +1,4 @@
-/** Measures timers, effects, fences and callers without a copy on one member, and prints the results as JSON. See actions.ts. */
+/** Measures the figures of actions.ts on one member, and prints them as JSON. */
 import { setTimeout as sleep } from "node:timers/promises";
 import { defineMachine, Engine } from "d-engine";
 
@@ -6,6 +6,7 @@ const [dataDir, size] = process.argv.slice(2) as [string, string];
 const timers = Number(size);
 const CALLS = 200;
 const BULK = 10_000;
+const WATCHERS = 5_000;
 const IDLE_SECONDS = 9;
 const PATIENT = { timeoutMs: 600_000 };
 
@@ -32,12 +33,14 @@ const lock = await engine.lock("lock");
 
 /** A median, because V8 collects the whole heap once when a process becomes idle. */
 function idleCpuMs(): Promise<number> {
-  return medianOf(IDLE_SECONDS, async () => {
-    const before = process.cpuUsage();
-    await sleep(1_000);
-    const { user, system } = process.cpuUsage(before);
-    return (user + system) / 1_000;
-  });
+  return medianOf(IDLE_SECONDS, () => cpuMs(() => sleep(1_000)));
+}
+
+async function cpuMs(work: () => Promise<unknown>): Promise<number> {
+  const before = process.cpuUsage();
+  await work();
+  const { user, system } = process.cpuUsage(before);
+  return (user + system) / 1_000;
 }
 
 async function timeMs(work: () => Promise<unknown>): Promise<number> {
@@ -67,11 +70,24 @@ async function handleEffects(count: number): Promise<void> {
   await Promise.all([machine.execute("send", count), promise]);
 }
 
+/** The command changes the result of none of the watchers. */
+async function watchedCommandCpuMs(): Promise<number> {
+  const watches = Array.from({ length: WATCHERS }, (_, at) =>
+    machine.watchQuery(({ rings }) => rings === -at - 1)[Symbol.asyncIterator](),
+  );
+  await Promise.all(watches.map((watch) => watch.next()));
+  const ends = watches.map((watch) => watch.next());
+  const ms = await medianOf(CALLS, () => cpuMs(() => machine.execute("ring")));
+  await Promise.all([...watches.map((watch) => watch.return!()), ...ends]);
+  return ms;
+}
+
 const figures = {
   commandMs: await medianOf(CALLS, () => timeMs(() => machine.execute("ring"))),
   fencedMs: await medianOf(CALLS, () => timeMs(() => lock.execute(machine, "ring"))),
   remoteCommandMs: await medianOf(CALLS, () => timeMs(() => remote.execute("ring"))),
   remoteReadMs: await medianOf(CALLS, () => timeMs(() => remote.get(["rings"]))),
+  watchedCommandCpuMs: await watchedCommandCpuMs(),
   timersPerSecond: (1_000 * BULK) / (await timeMs(() => ring(BULK, 0))),
   effectsPerSecond: (1_000 * BULK) / (await timeMs(() => handleEffects(BULK))),
   emptyIdleMs: await idleCpuMs(),

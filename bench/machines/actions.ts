@@ -1,4 +1,4 @@
-/** What timers, effects, fences and callers without a copy cost on one member. */
+/** What timers, effects, fences, watched queries and callers without a copy cost on one member. */
 import { execFile } from "node:child_process";
 import { mkdtempSync, rmSync } from "node:fs";
 import { promisify } from "node:util";
@@ -11,6 +11,7 @@ const LABELS = {
   fencedMs: "a fenced command (ms)",
   remoteCommandMs: "a command without a copy (ms)",
   remoteReadMs: "a read without a copy (ms)",
+  watchedCommandCpuMs: "CPU time of a command beside 5,000 watched queries (ms)",
   timersPerSecond: "timers that are set and fire (1/s)",
   effectsPerSecond: "effects that are emitted and handled (1/s)",
   emptyIdleMs: "idle CPU time without timers (ms/s)",

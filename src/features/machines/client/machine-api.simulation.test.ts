@@ -1,6 +1,7 @@
 /** Fences, timers, effects, watched queries, callers without a copy, and manual upgrades. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
+import { promiseHooks } from "node:v8";
 import { z } from "zod";
 import type { LockContext } from "../../locks/api.ts";
 import { collectMachineErrors, ledgerInCents, ledgerWithFee, openLedgerCluster } from "../test/ledger-machines.ts";
@@ -337,6 +338,50 @@ test("a watched query yields only different results, and a handle says how stale
   await assert.rejects(iterate(reader.watchQuery({ signal: AbortSignal.abort() }, notesOf)), { code: "ABORTED" });
   await reader.close();
   await watching;
+});
+
+test("a command wakes only the watchers whose result it changes", async (t) => {
+  const cluster = await openLedgerCluster(t);
+  const machine = await cluster.engine("n1").machine(desk);
+  const woken: number[] = [];
+  const watching = Array.from({ length: 2_000 }, async (_, at) => {
+    for await (const { value } of machine.watchQuery(({ times }) => times.has(String(at)))) if (value) woken.push(at);
+  });
+  await cluster.clock.advance(100);
+  let promises = 0;
+  const stopCounting = promiseHooks.onInit(() => promises++);
+  await machine.execute("note", "17").finally(() => stopCounting());
+  await cluster.clock.advance(100);
+  assert.deepEqual(woken, [17]);
+  assert.ok(promises < watching.length, `the command created ${promises} promises`);
+  await machine.close();
+  await Promise.all(watching);
+});
+
+test("a watcher that is slow, throws or is aborted does not affect the others", async (t) => {
+  const cluster = await openLedgerCluster(t);
+  const machine = await cluster.engine("n1").machine(desk);
+  const controller = new AbortController();
+  const watch = (read: (count: number) => unknown, signal?: AbortSignal) =>
+    machine.watchQuery({ signal }, ({ notes }) => read(notes.length))[Symbol.asyncIterator]();
+  const [quick, slow, aborted] = [watch(Number), watch(Number), watch(() => 0, controller.signal)];
+  const failing = watch((count) => assert.equal(count, 0));
+  await Promise.all([quick, slow, aborted, failing].map((each) => each.next()));
+  const failures = [
+    assert.rejects(failing.next(), { code: "ERR_ASSERTION" }),
+    assert.rejects(aborted.next(), { code: "ABORTED" }),
+  ];
+  for (const count of [1, 2, 3]) {
+    const [{ value: update }] = await Promise.all([quick.next(), machine.execute("note", "a")]);
+    assert.equal(update.value, count);
+    controller.abort();
+  }
+  await Promise.all(failures);
+  const last = quick.next();
+  await cluster.clock.advance(100);
+  assert.equal((await slow.next()).value.value, 3);
+  await machine.close();
+  assert.equal((await last).done, true);
 });
 
 test("a caller without a copy gets results, errors and parts of the state, with their types", async (t) => {

@@ -4,19 +4,19 @@ import { VIEW_STALENESS_CHECK_MS } from "../../../client/limits.ts";
 import { closedError } from "../../../client/scope/feature-errors.ts";
 import { CALL_OPTIONS, checkCallback, checkNumber, checkOptions } from "../../../client/validation.ts";
 import { closingIterator } from "../../../client/views/closing-iterator.ts";
-import { blameArgument, EngineError, overLimitError } from "../../../errors.ts";
+import { overLimitError, type EngineError } from "../../../errors.ts";
 import { Cancellation } from "../../../host/async/cancellation.ts";
 import { RETRY_AFTER_QUEUE_MS } from "../../../host/limits.ts";
 import { timeoutClock, withUnrefTimers } from "../../../host/time/clock.ts";
 import type { MachineQueryOptions, QueryUpdate } from "../api.ts";
 import { machineNotFoundError, type MachineFormat } from "../format.ts";
 import { MACHINE_WAITERS_MAX } from "../limits.ts";
-import { encodeGraph } from "./graph-encoder.ts";
 import type { LogFollower } from "./log-follower.ts";
 import type { MachineReplica } from "./machine-replica.ts";
 import type { MachineRuntime } from "./machine-runtime.ts";
 import { recreateError } from "./machine-waits.ts";
 import { QueryGuard } from "./query-guard.ts";
+import { QueryWatchers } from "./query-watchers.ts";
 
 const KNOWN_QUERY: ReadonlySet<string> = new Set([...CALL_OPTIONS, "consistency", "minRevision", "maxStalenessMs"]);
 const WITHOUT_TIMEOUT = { timeoutMs: Number.POSITIVE_INFINITY };
@@ -34,12 +34,24 @@ export class MachineQueries {
   readonly #follower: LogFollower;
   readonly #host: QueryHost;
   readonly #guard = new QueryGuard();
+  readonly #watchers: QueryWatchers;
   #confirmedAt: number;
 
   constructor(runtime: MachineRuntime, follower: LogFollower, host: QueryHost) {
     this.#runtime = runtime;
     this.#follower = follower;
     this.#host = host;
+    this.#watchers = new QueryWatchers(runtime.waits, {
+      ended: host.ended,
+      // The number of loads stands for the replica, which a watch must not keep in memory.
+      mark: () => `${runtime.counts.loads} ${follower.last.commands} ${follower.last.milestone}`,
+      problem: () => host.problem(),
+      whenCurrent: (read) =>
+        this.whenCurrent(WITHOUT_TIMEOUT, true, ({ position, queryTarget }) =>
+          read({ revision: position.revision, run: (query) => this.#guard.run(query, queryTarget) }),
+        ),
+      checkWaiters: (count) => this.#checkWaiters(count),
+    });
     // Opening loads all that was acknowledged before it.
     this.#confirmedAt = runtime.log.elapsedNow();
   }
@@ -114,46 +126,14 @@ export class MachineQueries {
   watch<T>(read: (state: object) => T, signal: AbortSignal | undefined): AsyncIterable<QueryUpdate<T>> {
     checkCallback(read, "read");
     const ended = new Cancellation();
-    return closingIterator(this.#updates(read, ended, signal), () => ended.cancel(() => closedError("iterator")));
+    const updates = this.#watchers.updates(read, ended, signal) as AsyncGenerator<QueryUpdate<T>, void>;
+    return closingIterator(updates, () => ended.cancel(() => closedError("iterator")));
   }
 
-  async *#updates<T>(
-    read: (state: object) => T,
-    ended: Cancellation,
-    signal: AbortSignal | undefined,
-  ): AsyncGenerator<QueryUpdate<T>, void> {
-    const follower = this.#follower;
-    ended.onCancel(ended.cancelWith(this.#host.ended));
-    ended.onCancel(ended.cancelOnAbort(signal));
-    const options = { ...WITHOUT_TIMEOUT, signal: ended.signal };
-    // The number of loads stands for the replica, which a watch must not keep in memory.
-    const markOf = (): string => `${this.#runtime.counts.loads} ${follower.last.commands} ${follower.last.milestone}`;
-    const run = (replica: MachineReplica): QueryUpdate<T> & { readonly mark: string } => ({
-      value: this.#guard.run(read, replica.queryTarget),
-      revision: replica.position.revision,
-      mark: markOf(),
-    });
-    try {
-      for (let last: string | undefined; !ended.isCancelled();) {
-        try {
-          const { value, revision, mark } = await this.whenCurrent(options, true, run);
-          const text = blameArgument("read", () => encodeGraph(value), "its results cannot be compared");
-          if (text !== last) yield { value, revision };
-          last = text;
-          await this.#wait(() => markOf() !== mark, options, 0);
-        } catch (error) {
-          // A process that has diverged serves again once it has reloaded.
-          const isDiverged = (): boolean => this.#host.problem()?.code === "UNAVAILABLE";
-          if (!isDiverged() || ended.isCancelled()) throw error;
-          await this.#runtime.waits.until(() => !isDiverged(), options.timeoutMs, options);
-        }
-      }
-    } catch (error) {
-      if (!ended.isCancelled()) throw error;
-    } finally {
-      ended.cancel(() => closedError("iterator"));
-    }
-    if (!EngineError.is(ended.reason, "CLOSED")) ended.throwIfCancelled();
+  #checkWaiters(count: number): void {
+    if (count < MACHINE_WAITERS_MAX) return;
+    const message = `too many queries are waiting for machine ${this.#runtime.code.name} (limit ${MACHINE_WAITERS_MAX})`;
+    throw overLimitError(message, "machineQueries", MACHINE_WAITERS_MAX, RETRY_AFTER_QUEUE_MS);
   }
 
   #throwUnlessUsable(): void {
@@ -163,12 +143,9 @@ export class MachineQueries {
 
   /** Also ends if the handle becomes unusable, and rejects at the next call. */
   #wait(isMet: () => boolean, { signal, timeoutMs }: MachineQueryOptions, startedAt: number): Promise<void> {
-    const { host, waits, code } = this.#runtime;
+    const { host, waits } = this.#runtime;
     this.#throwUnlessUsable();
-    if (waits.conditionCount >= MACHINE_WAITERS_MAX) {
-      const message = `too many queries are waiting for machine ${code.name} (limit ${MACHINE_WAITERS_MAX})`;
-      throw overLimitError(message, "machineQueries", MACHINE_WAITERS_MAX, RETRY_AFTER_QUEUE_MS);
-    }
+    this.#checkWaiters(waits.conditionCount);
     const clock = timeoutClock(host.clock, timeoutMs);
     const wait = { signal, spentMs: clock.now() - startedAt, isSuspendable: clock.isSuspendable === true };
     return waits.until(() => isMet() || this.#host.problem() !== undefined, timeoutMs ?? host.timeoutMs, wait);
