@@ -483,3 +483,11 @@ test("export, import and revert reject a machine, unless they are told to skip i
   const { changes, skipped } = await engine.planRevert(all, { to: revision, ...skip });
   assert.deepEqual([changes.length, skipped], [1, [{ key: "a/__d-engine/machines/desk/", reason: "machine" }]]);
 });
+
+test("a query rejects an option that is null, as a read of a key does", async (t) => {
+  const machine = await (await openLedgerCluster(t, { nodes: 1 })).engine("n1").machine(desk);
+  for (const option of ["signal", "maxStalenessMs", "timeoutMs", "consistency"]) {
+    const querying = machine.query({ [option]: null }, ({ notes }) => notes.length);
+    await assert.rejects(querying, { code: "INVALID_ARGUMENT", message: new RegExp(option) });
+  }
+});

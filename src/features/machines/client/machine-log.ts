@@ -206,7 +206,7 @@ export class MachineLog {
     if (format === 1) return this.client.get(this.keys.head, options).then(headOfKey);
     this.used.notify();
     const { consistency, maxStalenessMs, signal, timeoutMs } = options;
-    if ((maxStalenessMs ?? signal ?? timeoutMs) !== undefined) return this.#readHeadNow(options);
+    if (maxStalenessMs !== undefined || signal !== undefined || timeoutMs !== undefined) return this.#readHeadNow(options);
     return this.#nextHeads.getOrInsertComputed(consistency, this.#readHeadSoon);
   }
 
