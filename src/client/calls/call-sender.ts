@@ -59,8 +59,8 @@ export abstract class CallSender {
   /** The limit on the result of one write, with its values. */
   abstract readonly maxResultBytes: number;
 
-  /** The number of calls that await their response, if this sender counts them. */
-  get pendingCount(): number {
+  /** The number of calls whose response is due soon, unlike that of a long poll, if this sender counts them. */
+  get backlog(): number {
     return 0;
   }
 

@@ -124,6 +124,8 @@ export class Calls extends CallSender {
   #issuedAt = 0;
   #nextCallId: CallId;
   #pendingCount = 0;
+  /** How many of the pending calls are long polls. */
+  #waitingCount = 0;
   /** Response bytes consumed since the last acknowledgment to the node. */
   #unackedBytes = 0;
   #sweepTimer: Timer | undefined;
@@ -296,8 +298,10 @@ export class Calls extends CallSender {
   }
 
   cancel(call: CallId): void {
-    if (!this.#calls.delete(call)) return;
-    this.#pendingCount--;
+    const pending = this.#calls.get(call);
+    if (pending === undefined) return;
+    this.#calls.delete(call);
+    this.#onSettled(1, pending.isWaiting);
     this.send({ kind: "cancel", call });
   }
 
@@ -372,8 +376,8 @@ export class Calls extends CallSender {
   /** Called at the start of each flush to add the calls that were collected elsewhere during this tick. */
   collectBatches: (() => void) | undefined;
 
-  override get pendingCount(): number {
-    return this.#pendingCount;
+  override get backlog(): number {
+    return this.#pendingCount - this.#waitingCount;
   }
 
   flush(): void {
@@ -543,6 +547,7 @@ export class Calls extends CallSender {
     const failAt = hasDeadline ? this.#options.clock.now() + timeoutMs + DEADLINE_GRACE_MS : Number.POSITIVE_INFINITY;
     if (this.#sweepTimer === undefined || (this.#isSweepUnref && !isWaiting) || failAt < this.#sweepAt)
       this.#armSweep(isWaiting, failAt);
+    if (isWaiting) this.#waitingCount++;
     this.#calls.set(call, {
       isWrite,
       isWaiting,
@@ -550,11 +555,11 @@ export class Calls extends CallSender {
       deadline: this.#responsiveMs + timeoutMs + CALL_TIMEOUT_GRACE_MS,
       failAt,
       fail: (error) => {
-        this.#pendingCount -= count;
+        this.#onSettled(count, isWaiting);
         fail(error);
       },
       succeed: (message) => {
-        this.#pendingCount -= count;
+        this.#onSettled(count, isWaiting);
         try {
           succeed(message);
         } catch (error) {
@@ -563,6 +568,11 @@ export class Calls extends CallSender {
         }
       },
     });
+  }
+
+  #onSettled(count: number, isWaiting: boolean): void {
+    this.#pendingCount -= count;
+    if (isWaiting) this.#waitingCount--;
   }
 
   #armSweep(isUnref: boolean, dueAt: number): void {

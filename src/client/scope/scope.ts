@@ -149,7 +149,7 @@ export class Scope implements WorkControl {
     this.internalCalls = internalCalls;
     this.leasePool = leasePool ?? new LeasePool(client, host.clock, () => !host.usesAuth());
     this.pacers = parent?.pacers ?? {
-      starts: new Pacer(host.clock, () => internalCalls.context.calls.pendingCount),
+      starts: new Pacer(host.clock, () => internalCalls.context.calls.backlog),
       stops: new Pacer(host.clock),
     };
     this.#parent = parent;

@@ -214,6 +214,7 @@ export abstract class Supervisor implements BackgroundWork, CancelListener {
     if (!this.shutdown.ended.isCancelled()) this.scope.host.processRef.addUser(this);
     this.scope.pacers.starts.run(
       () => void this.repeat(this.shutdown.stopping, this.runTenure.bind(this)).then(this.#finish.bind(this)),
+      this.windingDown,
     );
   }
 

@@ -4,6 +4,7 @@
  */
 import { PACER_POLL_MS } from "../limits.ts";
 import type { Clock } from "../time/clock.ts";
+import type { Cancellation } from "./cancellation.ts";
 
 export const PACER_JOBS_PER_ITERATION = 64;
 /** Jobs belong to one burst if they come within this time of its first. */
@@ -28,13 +29,21 @@ export class Pacer {
     this.#backlog = backlog;
   }
 
-  /** Runs a job at once or, during a burst, in a later iteration. Jobs run in order, and must not throw. */
-  run(job: () => void): void {
+  /**
+   * Runs a job at once or, during a burst, in a later iteration. Jobs run in order, and must not throw. If `until` is canceled,
+   * the job runs out of turn, so that it can give up: during an outage, its turn may be seconds away.
+   */
+  run(job: () => void, until?: Cancellation): void {
     const last = this.#batches.at(-1);
     if (last === undefined && this.#admit()) return job();
     if (last === undefined) this.#deferBatch();
-    if (last !== undefined && last.length < PACER_JOBS_PER_ITERATION) last.push(job);
-    else this.#batches.push([job]);
+    const runInTurn = (): void => {
+      undo?.();
+      if (until?.isCancelled() !== true) job();
+    };
+    if (last !== undefined && last.length < PACER_JOBS_PER_ITERATION) last.push(runInTurn);
+    else this.#batches.push([runInTurn]);
+    const undo = until?.onCancel(job);
   }
 
   #admit(): boolean {

@@ -71,9 +71,9 @@ export class OwnedItem implements RunHolder {
   /** Runs the function until the item is stopped, and then releases the item. */
   start(): void {
     const { scope, supervisor } = this.#host;
-    scope.pacers.starts.run(() => {
-      void supervisor.repeat(this.#tenure.cancellation, () => this.#runOnce()).then(() => this.#finish());
-    });
+    const { cancellation } = this.#tenure;
+    const run = (): void => void supervisor.repeat(cancellation, () => this.#runOnce()).then(() => this.#finish());
+    scope.pacers.starts.run(run, cancellation);
   }
 
   #runOnce(): Promise<StepResult> {

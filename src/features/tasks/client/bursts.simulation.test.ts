@@ -3,7 +3,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { whenAborted } from "../../../client/test/wait-helpers.ts";
 import { EngineError } from "../../../errors.ts";
-import { PACER_JOBS_PER_ITERATION } from "../../../host/async/pacer.ts";
+import { PACER_JOBS_PER_ITERATION, PACER_WAIT_MS_MAX } from "../../../host/async/pacer.ts";
 import { createTestCluster } from "../../../testing/test-cluster.ts";
 import type { LockContext } from "../../locks/api.ts";
 
@@ -68,4 +68,38 @@ test("the loss of a lease aborts all of its items at once", async () => {
   await engine.leases.revoke((await engine.leases.list())[0]!);
   await cluster.clock.advance(100);
   assert.equal(await counting, NAMES.length);
+});
+
+/** So many that the last ones wait for seconds if the calls of the first do not complete. */
+const MANY_NAMES = Array.from({ length: 14 * PACER_JOBS_PER_ITERATION }, (_, index) => `t${index}`);
+
+test("the long polls of idle workers do not delay the work that is declared after them", async () => {
+  await using cluster = await createTestCluster({ seed: 1, nodes: 1 });
+  const engine = cluster.engine("n1");
+  const { signals, work } = createWork();
+  for (const name of MANY_NAMES) engine.queue(name).work(() => {});
+  engine.singleton("last", work);
+  await cluster.clock.advance(2 * PACER_WAIT_MS_MAX);
+  assert.equal(signals.length, 1);
+});
+
+test("during an outage, work that waits for its turn to start can time out, be aborted and be closed", async () => {
+  await using cluster = await createTestCluster({ seed: 1, engine: { log: () => {} } });
+  const engine = cluster.engine("n1");
+  cluster.partition(["n2", "n3"]);
+  const startedAt = cluster.clock.now().getTime();
+  const elapsedMs = (): number => cluster.clock.now().getTime() - startedAt;
+  const failure = (error: EngineError): [string, number] => [error.code, elapsedMs()];
+  const controller = new AbortController();
+  const tasks = MANY_NAMES.map((name) => engine.singleton(name, () => {}));
+  const aborted = engine.register("aborted", "", { signal: controller.signal }).then(() => assert.fail(), failure);
+  const queued = engine.register("queued", "", { timeoutMs: 200 }).then(() => assert.fail(), failure);
+  const started = engine.register("started", "", { timeoutMs: 2_000 }).then(() => assert.fail(), failure);
+  controller.abort();
+  await tasks.at(-1)!.close();
+  assert.ok(elapsedMs() < PACER_WAIT_MS_MAX);
+  assert.deepEqual(await aborted, ["ABORTED", 0]);
+  assert.deepEqual(await queued, ["TIMEOUT", 200]);
+  const [code, afterMs] = await started;
+  assert.ok(code === "TIMEOUT" && afterMs >= 2_000 && afterMs < 2_300, `${code} after ${afterMs} ms`);
 });

@@ -11,7 +11,7 @@ import { stepTimeoutMs, timeoutClock } from "../../../host/time/clock.ts";
 import { EngineError, invalidArgument } from "../../../errors.ts";
 import { decodeText } from "../../../host/text.ts";
 import { toBytes } from "../../../client/calls/arguments.ts";
-import { checkOptions, checkCallback, CALL_OPTIONS } from "../../../client/validation.ts";
+import { checkOptions, checkCallback, timeoutError, CALL_OPTIONS } from "../../../client/validation.ts";
 import type { Presence, RegisterOptions } from "../api.ts";
 import type { CallOptions, Key, Revision, Value } from "../../../client/kv.ts";
 import type { Lease, LeaseOptions } from "../../../client/lease.ts";
@@ -36,12 +36,16 @@ export async function registerKey(scope: Scope, key: Key, value: Value, options:
   const leaseOptions = { ttlMs, maxAppLagMs, [OUTLASTS_OUTAGES]: true };
   const entry = { key: toImmutable(key, "key"), value: toImmutable(value, "value") };
   const clock = timeoutClock(host.clock, options.timeoutMs);
+  const calledAt = clock.now();
+  const hasTimeout = options.timeoutMs !== undefined;
   const attempt = async (): Promise<Presence> => {
-    const deadline = clock.now() + timeoutMs;
-    const lease = await client.lease(toFeatureLease(host, { ...leaseOptions, timeoutMs: options.timeoutMs, signal }));
+    // The caller's timeout includes the wait for the pacer. The default one applies to each attempt.
+    const deadline = (hasTimeout ? calledAt : clock.now()) + timeoutMs;
+    const remainingMs = (): number | undefined => stepTimeoutMs(clock, Math.max(1, Math.ceil(deadline - clock.now())));
+    const grantMs = hasTimeout ? remainingMs() : undefined;
+    const lease = await client.lease(toFeatureLease(host, { ...leaseOptions, timeoutMs: grantMs, signal }));
     try {
-      const remainingMs = stepTimeoutMs(clock, Math.max(1, Math.ceil(deadline - clock.now())));
-      const { revision } = await client.put(entry.key, entry.value, { lease, signal, timeoutMs: remainingMs });
+      const { revision } = await client.put(entry.key, entry.value, { lease, signal, timeoutMs: remainingMs() });
       return new PresenceKey(scope, { ...entry, lease, leaseOptions, revision }, onError);
     } catch (error) {
       await lease.close();
@@ -49,7 +53,23 @@ export async function registerKey(scope: Scope, key: Key, value: Value, options:
     }
   };
   const call = `register("${Buffer.from(entry.key).toString()}")`;
-  return await new Promise((resolve) => scope.pacers.starts.run(() => resolve(waitForCluster(host, call, options, attempt))));
+  return await startInTurn(scope, call, options, () => waitForCluster(host, call, options, attempt));
+}
+
+/** Rejects with ABORTED or TIMEOUT if that comes before the call's turn. */
+function startInTurn<T>({ host, pacers }: Scope, call: string, options: CallOptions, start: () => Promise<T>): Promise<T> {
+  const { signal, timeoutMs = Number.POSITIVE_INFINITY } = options;
+  const until = new Cancellation();
+  const expired = (): EngineError =>
+    timeoutError(`${call} timed out after ${timeoutMs} ms behind other calls`, timeoutMs, "queue");
+  const undos = [until.cancelOnAbort(signal), until.cancelAfter(host.clock, timeoutMs, expired)];
+  return new Promise((resolve, reject) =>
+    pacers.starts.run(() => {
+      for (const undo of undos) undo();
+      if (until.reason === undefined) resolve(start());
+      else reject(until.reason);
+    }, until),
+  );
 }
 
 /** Validates a key or a value. Bytes are copied, but a string is kept, because it is much smaller than a buffer of its own. */
