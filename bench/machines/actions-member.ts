@@ -1,12 +1,15 @@
 /** Measures the figures of actions.ts on one member, and prints them as JSON. */
+import { Agent, request } from "node:http";
 import { setTimeout as sleep } from "node:timers/promises";
 import { defineMachine, Engine } from "d-engine";
+import { serve } from "d-engine/server";
 
 const [dataDir, size] = process.argv.slice(2) as [string, string];
 const timers = Number(size);
 const CALLS = 200;
 const BULK = 10_000;
 const WATCHERS = 5_000;
+const HTTP_CALLERS = 200;
 const IDLE_SECONDS = 9;
 const PATIENT = { timeoutMs: 600_000 };
 
@@ -82,11 +85,30 @@ async function watchedCommandCpuMs(): Promise<number> {
   return ms;
 }
 
+/** Includes the HTTP client, which runs in this process. */
+async function httpCommandCpuMs(): Promise<number> {
+  await using server = await serve(engine, { listen: "127.0.0.1:0" });
+  const url = `http://${server.addresses[0]}/v1/machines/actions/commands/ring`;
+  const agent = new Agent({ keepAlive: true });
+  const post = (): Promise<void> =>
+    new Promise((resolve, reject) => {
+      const sent = request(url, { method: "POST", agent }, (response) => {
+        if (response.statusCode !== 200) reject(new Error(`the server responded with ${response.statusCode}`));
+        response.on("end", resolve).resume();
+      });
+      sent.on("error", reject).end();
+    });
+  const ms = await medianOf(21, () => cpuMs(() => Promise.all(Array.from({ length: HTTP_CALLERS }, post))));
+  agent.destroy();
+  return ms / HTTP_CALLERS;
+}
+
 const figures = {
   commandMs: await medianOf(CALLS, () => timeMs(() => machine.execute("ring"))),
   fencedMs: await medianOf(CALLS, () => timeMs(() => lock.execute(machine, "ring"))),
   remoteCommandMs: await medianOf(CALLS, () => timeMs(() => remote.execute("ring"))),
   remoteReadMs: await medianOf(CALLS, () => timeMs(() => remote.get(["rings"]))),
+  httpCommandCpuMs: await httpCommandCpuMs(),
   watchedCommandCpuMs: await watchedCommandCpuMs(),
   timersPerSecond: (1_000 * BULK) / (await timeMs(() => ring(BULK, 0))),
   effectsPerSecond: (1_000 * BULK) / (await timeMs(() => handleEffects(BULK))),

@@ -11,6 +11,7 @@ const LABELS = {
   fencedMs: "a fenced command (ms)",
   remoteCommandMs: "a command without a copy (ms)",
   remoteReadMs: "a read without a copy (ms)",
+  httpCommandCpuMs: "CPU time of a command over HTTP, with 200 callers and their client (ms)",
   watchedCommandCpuMs: "CPU time of a command beside 5,000 watched queries (ms)",
   timersPerSecond: "timers that are set and fire (1/s)",
   effectsPerSecond: "effects that are emitted and handled (1/s)",

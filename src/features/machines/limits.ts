@@ -46,6 +46,10 @@ export const MACHINE_TIME_REFRESH_MS = 10_000;
 /** The precision of timeouts. One timer serves all calls of a handle. */
 export const MACHINE_SWEEP_INTERVAL_MS = 50;
 
+// client/shared-handle.ts
+/** The calls that share a subscription. Their replies, which escapes can double, must fit in CHANNEL_BACKLOG_BYTES_MAX. */
+export const MACHINE_SHARED_CALLS_MAX = 8;
+
 // client/process-turn.ts
 /** How much later than the next older process one fires a timer, or queues an effect. It covers a commit under load. */
 export const MACHINE_TURN_MS = 250;

@@ -33,6 +33,8 @@ export class CallRequester {
   #processes: string[] = [];
   /** When all have, those that did so last are asked last. */
   #silent: string[] = [];
+  /** Resolves when the lookup of processes in flight ends. */
+  #lookup: Promise<unknown> | undefined;
   #lastId = 0;
 
   constructor({ host, rootClient }: Scope, keys: MachineKeys) {
@@ -99,7 +101,16 @@ export class CallRequester {
 
   /** Resolves with undefined if some process has the machine open, but none serves it yet. */
   async #findProcess(): Promise<string | undefined> {
+    // A lookup in flight may have started before a process opened the machine, so only its success spares another.
+    if (this.#processes.length === 0 && this.#lookup !== undefined) await this.#lookup;
     if (this.#processes.length > 0) return this.#processes[0];
+    const lookup = this.#lookUpProcesses();
+    this.#lookup = lookup.catch(() => {}).then(() => (this.#lookup = undefined));
+    await lookup;
+    return this.#processes[0];
+  }
+
+  async #lookUpProcesses(): Promise<void> {
     const { processes } = await readProcesses(this.#client, this.#keys, {});
     // A process of 1.0.0-rc.5 has no format, and does not listen.
     const capable = [...processes].filter(([, { format }]) => format !== undefined);
@@ -110,7 +121,6 @@ export class CallRequester {
     this.#processes = [...serving.slice(start), ...serving.slice(0, start)].toSorted(
       (a, b) => this.#silent.indexOf(a) - this.#silent.indexOf(b),
     );
-    return this.#processes[0];
   }
 
   async #listen(): Promise<void> {

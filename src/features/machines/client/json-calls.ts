@@ -1,12 +1,9 @@
 /** The calls of RemoteMachine with JSON text, for the CLI, the dashboard and other languages. */
-import type { Client } from "../../../client/client.ts";
 import type { CallOptions, Revision } from "../../../client/kv.ts";
 import { describeValue } from "../../../client/validation.ts";
 import { EngineError, fromWire, invalidArgument } from "../../../errors.ts";
 import type { ExecuteOptions } from "../api.ts";
-import type { RemoteMachineHandle } from "./remote-machine.ts";
-
-type MachineClient = Pick<Client, "remoteMachine">;
+import { withSharedHandle, type MachineClient } from "./shared-handle.ts";
 
 export interface JsonState {
   readonly value: string;
@@ -17,8 +14,7 @@ export interface JsonState {
 /** `pointer` is a JSON Pointer (RFC 6901), whose first slash may be left out. Rejects with NOT_FOUND if nothing is there. */
 export async function getJson(client: MachineClient, name: string, pointer: string, options: CallOptions): Promise<JsonState> {
   const path = parsePointer(pointer);
-  await using machine = await open(client, name);
-  const { value, revision, version } = await machine.read(path, "json", options);
+  const { value, revision, version } = await withSharedHandle(client, name, (machine) => machine.read(path, "json", options));
   if (value !== undefined) return { value, revision, version };
   const hint = /[.[]/.test(pointer) ? "; separate its parts with slashes, as in /owners/17" : "";
   const message = `machine ${name} has nothing at the path ${describeValue(pointer)}${hint}`;
@@ -34,12 +30,13 @@ export async function executeJson(
   options: ExecuteOptions,
 ): Promise<{ readonly result: string | undefined; readonly revision: Revision }> {
   const parsed = input === undefined ? undefined : parseInput(input);
-  await using machine = await open(client, name);
-  const outcome = await machine.run(command, parsed, "json", options).catch((error: unknown) => {
-    if (EngineError.is(error, "INVALID_ARGUMENT") && error.details.argument === "name")
-      throw invalidArgument("command", error.details.reason);
-    throw EngineError.is(error, "INVALID_VALUE") ? invalidArgument("input", error.message) : error;
-  });
+  const outcome = await withSharedHandle(client, name, (machine) =>
+    machine.run(command, parsed, "json", options).catch((error: unknown) => {
+      if (EngineError.is(error, "INVALID_ARGUMENT") && error.details.argument === "name")
+        throw invalidArgument("command", error.details.reason);
+      throw EngineError.is(error, "INVALID_VALUE") ? invalidArgument("input", error.message) : error;
+    }),
+  );
   if (outcome.outcome === "returned") return { result: outcome.value, revision: outcome.revision };
   // These are the machine's own rejections.
   const error = outcome.engineError && fromWire(outcome.engineError);
@@ -47,10 +44,6 @@ export async function executeJson(
   if (error !== undefined && (isReusedKey || error.mayHaveApplied || error.code === "OVERLOADED")) throw error;
   const reason = outcome.value ?? outcome.error.message;
   throw new EngineError("REJECTED", `the command ${command} threw: ${reason}`, { reason });
-}
-
-function open(client: MachineClient, name: string): Promise<RemoteMachineHandle> {
-  return client.remoteMachine(name) as Promise<unknown> as Promise<RemoteMachineHandle>;
 }
 
 function parsePointer(pointer: string): string[] {

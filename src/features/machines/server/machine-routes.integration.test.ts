@@ -12,6 +12,8 @@ import { Engine } from "../../../index.ts";
 import { serve } from "../../../server/index.ts";
 import { startServed } from "../../../server/test/wire.ts";
 import { defineMachine } from "../client/define-machine.ts";
+import { executeJson, getJson } from "../client/json-calls.ts";
+import { MACHINE_SHARED_CALLS_MAX } from "../limits.ts";
 import { ledgerInCents, ledgerWithFee } from "../test/ledger-machines.ts";
 
 const TEST_TIMEOUT = { timeout: 120_000 };
@@ -115,4 +117,29 @@ test("the audit log names the caller of a command, whose limits apply", TEST_TIM
   const calls = Array.from({ length: 100 }, (_, at) => remote.execute("assign", { shard: 2 + at, owner: "a" }));
   await assert.rejects(Promise.all(calls), { code: "OVERLOADED" });
   await Promise.allSettled(calls);
+});
+
+test("concurrent requests share a subscription, but not across namespaces or users", TEST_TIMEOUT, async () => {
+  await using engine = await Engine.open({ dataDir: "memory:", timeoutMs: 60_000 });
+  const machine = await engine.machine(shards);
+  await engine.namespace("other/").machine(shards);
+  await engine.auth.addUser({ name: "ann", password: "ann" });
+  const replies = engine.namespace("__d-engine/machines/shards/").channel("replies/").subscribe({ asPrefix: true });
+  await replies.ready();
+  const count = 2 * MACHINE_SHARED_CALLS_MAX;
+  const assign = (shard: number) => executeJson(engine, "shards", "assign", JSON.stringify({ shard, owner: "a" }), {});
+  const first = assign(0);
+  const denied = assert.rejects(getJson(engine.as("ann"), "shards", "", {}), { code: "PERMISSION_DENIED" });
+  const other = executeJson(engine.namespace("other/"), "shards", "assign", '{"shard":0,"owner":"b"}', {});
+  const outcomes = await Promise.all([first, ...Array.from({ length: count - 1 }, (_, at) => assign(1 + at))]);
+  assert.equal(new Set(outcomes.map(({ result }) => result)).size, count);
+  assert.equal((await other).result, "1");
+  await denied;
+  // Each command has two replies.
+  const channels: string[] = [];
+  for await (const event of replies) if (event.kind === "message" && channels.push(event.channel) === 2 * count) break;
+  assert.equal(new Set(channels).size, 2);
+  // A later request looks for processes anew, so it does not wait for one that has gone.
+  await machine.close();
+  await assert.rejects(getJson(engine, "shards", "", { timeoutMs: 900 }), { code: "UNAVAILABLE" });
 });
