@@ -27,7 +27,7 @@ test("whatever runs until it is closed waits for the cluster, and says what it i
   await cluster.clock.advance(600_000);
   for (const subject of ["view()", 'register("services/n1")', "lease()"]) {
     const matching = warnings.filter((warning) => warning.startsWith(`waiting for the cluster: ${subject}`));
-    assert.equal(matching.length, subject === "view()" ? 20 : 10, `one warning a minute about ${subject}`);
+    assert.equal(matching.length, 10, `one warning a minute about ${subject}`);
   }
   await cluster.restart("n2");
   const [view] = await opened;

@@ -8,6 +8,9 @@ import type { LogOption } from "../logger.ts";
 import { isLeaseMissing, isOutage } from "../scope/feature-errors.ts";
 import { warnApplication } from "../settings.ts";
 
+/** When each method of a client may warn next. Thousands of calls may be waiting. A client is identified by its clock. */
+const WARNING_TIMES = new WeakMap<Clock, Map<string, number>>();
+
 /**
  * Repeats `attempt` for as long as the cluster is unavailable, and warns of that after the first failure and then every minute.
  * A caller that has set `timeoutMs` gets a single attempt. `subject` names the call in the warning.
@@ -18,14 +21,14 @@ export async function waitForCluster<T>(
   { timeoutMs, signal }: CallOptions,
   attempt: () => Promise<T>,
 ): Promise<T> {
-  let warnAt = Number.NEGATIVE_INFINITY;
   for (;;) {
     try {
       return await attempt();
     } catch (error) {
       if (timeoutMs !== undefined || !isClusterUnavailable(error)) throw error;
-      if (clock.now() >= warnAt) {
-        warnAt = clock.now() + CLUSTER_WAIT_WARNING_INTERVAL_MS;
+      const [times, method] = [WARNING_TIMES.getOrInsertComputed(clock, () => new Map()), subject.split("(")[0]!];
+      if (clock.now() >= (times.get(method) ?? Number.NEGATIVE_INFINITY)) {
+        times.set(method, clock.now() + CLUSTER_WAIT_WARNING_INTERVAL_MS);
         warnApplication(log, `waiting for the cluster: ${subject} will continue once it is available (${error.message})`);
       }
     }

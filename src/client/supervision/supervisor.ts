@@ -160,9 +160,11 @@ export abstract class Supervisor implements BackgroundWork, CancelListener {
           void this.close();
         }
         if (until.isCancelled()) return;
-        // A tenure reports LOST itself if a function was running.
-        const isTransient = isOutage(error) || EngineError.is(error, "LOST");
-        if (isTransient) this.noteOutage(error);
+        // A tenure reports LOST itself if a function was running. A call that had its signal is aborted with that as the cause.
+        const reason = EngineError.is(error, "ABORTED") ? error.cause : error;
+        const isLost = EngineError.is(reason, "LOST");
+        const isTransient = isLost || isOutage(error);
+        if (isTransient) this.noteOutage(isLost ? reason : error);
         else {
           this.report(error);
           backoffMs = backOff(backoffMs, clock.now() - startedAt, RESTART_DELAY_MS);

@@ -27,7 +27,7 @@ test("a batch waits while the burst's calls are in flight, but not forever", () 
   const setTimer = (_: number, callback: () => void): Timer => (callbacks.push(callback), { cancel: () => {} });
   const clock = { now: () => now, wallNow: () => now, setTimer, defer: (callback: () => void) => void callbacks.push(callback) };
   const pacer = new Pacer(clock, () => backlog);
-  for (let job = 0; job < 3 * PACER_JOBS_PER_ITERATION; job++) pacer.run(() => done++);
+  for (let job = 0; job < 6 * PACER_JOBS_PER_ITERATION; job++) pacer.run(() => done++);
   const batchesAfterStep = (): number => (callbacks.shift()!(), done / PACER_JOBS_PER_ITERATION);
   backlog = 2_000;
   assert.deepEqual([batchesAfterStep(), batchesAfterStep()], [1, 1]);
@@ -36,5 +36,9 @@ test("a batch waits while the burst's calls are in flight, but not forever", () 
   backlog = 2_000;
   assert.equal(batchesAfterStep(), 2);
   now += PACER_WAIT_MS_MAX;
-  assert.equal(batchesAfterStep(), 3);
+  assert.deepEqual([batchesAfterStep(), batchesAfterStep()], [3, 4], "a backlog that lasts is another's");
+  backlog = 0;
+  assert.equal(batchesAfterStep(), 5);
+  backlog = 1_000;
+  assert.equal(batchesAfterStep(), 5, "but only for as long as it does");
 });

@@ -11,15 +11,19 @@ export const PACER_JOBS_PER_ITERATION = 64;
 const BURST_MS = 50;
 /** How far a burst may raise the backlog before its next batch waits. */
 const BACKLOG_GROWTH_MAX = 2 * PACER_JOBS_PER_ITERATION;
-/** A batch waits no longer than this, because the backlog may have another cause, or may last through an outage. */
-export const PACER_WAIT_MS_MAX = 100;
+/**
+ * A backlog that lasts this long has another cause, or an outage, and the burst then counts its growth from there. A shorter wait
+ * would keep adding calls to a cluster that is overloaded, until their timeouts and retries sustain that.
+ */
+export const PACER_WAIT_MS_MAX = 1_000;
 
 export class Pacer {
   readonly #clock: Clock;
   readonly #backlog: () => number;
   #burstStartedAt = Number.NEGATIVE_INFINITY;
   #burstJobs = 0;
-  #backlogBeforeBurst = 0;
+  /** The part of the backlog that the burst is not held responsible for. */
+  #baseline = 0;
   /** The delayed jobs, in one batch per iteration. A batch stays here while it runs. */
   readonly #batches: (() => void)[][] = [];
 
@@ -51,7 +55,7 @@ export class Pacer {
     if (this.#burstJobs === 0 || now - this.#burstStartedAt >= BURST_MS) {
       this.#burstStartedAt = now;
       this.#burstJobs = 0;
-      this.#backlogBeforeBurst = this.#backlog();
+      this.#baseline = this.#backlog();
     }
     return ++this.#burstJobs <= PACER_JOBS_PER_ITERATION;
   }
@@ -61,8 +65,12 @@ export class Pacer {
   }
 
   #runBatchBy(deadline: number): void {
-    if (this.#backlog() - this.#backlogBeforeBurst > BACKLOG_GROWTH_MAX && this.#clock.now() < deadline)
-      return void this.#clock.setTimer(PACER_POLL_MS, () => this.#runBatchBy(deadline));
+    const backlog = this.#backlog();
+    if (backlog - this.#baseline > BACKLOG_GROWTH_MAX) {
+      if (this.#clock.now() < deadline) return void this.#clock.setTimer(PACER_POLL_MS, () => this.#runBatchBy(deadline));
+      this.#baseline = backlog;
+    }
+    this.#baseline = Math.min(this.#baseline, backlog);
     for (const job of this.#batches[0]!) job();
     this.#batches.shift();
     if (this.#batches.length > 0) this.#deferBatch();

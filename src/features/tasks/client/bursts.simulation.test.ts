@@ -3,7 +3,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { whenAborted } from "../../../client/test/wait-helpers.ts";
 import { EngineError } from "../../../errors.ts";
-import { PACER_JOBS_PER_ITERATION, PACER_WAIT_MS_MAX } from "../../../host/async/pacer.ts";
+import { PACER_JOBS_PER_ITERATION } from "../../../host/async/pacer.ts";
 import { createTestCluster } from "../../../testing/test-cluster.ts";
 import type { LockContext } from "../../locks/api.ts";
 
@@ -79,7 +79,7 @@ test("the long polls of idle workers do not delay the work that is declared afte
   const { signals, work } = createWork();
   for (const name of MANY_NAMES) engine.queue(name).work(() => {});
   engine.singleton("last", work);
-  await cluster.clock.advance(2 * PACER_WAIT_MS_MAX);
+  await cluster.clock.advance(200);
   assert.equal(signals.length, 1);
 });
 
@@ -97,9 +97,48 @@ test("during an outage, work that waits for its turn to start can time out, be a
   const started = engine.register("started", "", { timeoutMs: 2_000 }).then(() => assert.fail(), failure);
   controller.abort();
   await tasks.at(-1)!.close();
-  assert.ok(elapsedMs() < PACER_WAIT_MS_MAX);
+  assert.ok(elapsedMs() < 100);
   assert.deepEqual(await aborted, ["ABORTED", 0]);
   assert.deepEqual(await queued, ["TIMEOUT", 200]);
   const [code, afterMs] = await started;
   assert.ok(code === "TIMEOUT" && afterMs >= 2_000 && afterMs < 2_300, `${code} after ${afterMs} ms`);
+});
+
+test("the registrations that wait for the cluster share one warning", async () => {
+  const warnings: string[] = [];
+  await using cluster = await createTestCluster({ seed: 1, engine: { log: ({ message }) => void warnings.push(message) } });
+  cluster.partition(["n1"], ["n2"], ["n3"]);
+  const registering = Promise.all(NAMES.map((name) => cluster.engine("n1").register(name, "")));
+  await cluster.clock.advance(20_000);
+  cluster.heal();
+  await registering;
+  assert.equal(warnings.filter((message) => message.startsWith("waiting for the cluster: register(")).length, 1);
+});
+
+test("many tasks that fail everywhere move the leadership no more often than one", async () => {
+  await using cluster = await createTestCluster({ seed: 1, engine: { log: () => {} } });
+  const { signals, work } = createWork();
+  for (const engine of cluster.engines) engine.whileLeader("healthy", work);
+  for (const name of NAMES.slice(0, 8)) {
+    for (const engine of cluster.engines) engine.whileLeader(name, { onError: () => {} }, () => assert.fail());
+    await cluster.clock.advance(30_000);
+  }
+  assert.ok(signals.length <= 1 + cluster.engines.length, `the healthy task has started ${signals.length} times`);
+});
+
+test("a member that loses the leadership while whileLeader() starts reports no error", async () => {
+  await using cluster = await createTestCluster({ seed: 1, engine: { log: () => {} } });
+  const [first, second] = [cluster.engine("n1"), cluster.engine("n2")];
+  const errors: unknown[] = [];
+  await first.cluster.moveLeader(first.memberId);
+  for (const engine of cluster.engines) engine.whileLeader("task", { onError: (error) => errors.push(error) }, createWork().work);
+  await cluster.clock.advance(2_000);
+  await first.cluster.moveLeader(second.memberId);
+  while (!second.isLeader()) await cluster.clock.advance(1);
+  cluster.partition(["n2"], ["n1", "n3"]);
+  await cluster.clock.advance(10_000);
+  assert.deepEqual(
+    errors.filter((error) => !EngineError.is(error, "LOST")),
+    [],
+  );
 });

@@ -21,6 +21,17 @@ import { formatClaim } from "./predecessors.ts";
 import { parseRunLog, type RunLogState } from "./run-log-state.ts";
 import { runLogKey } from "./task-keys.ts";
 
+interface Problem {
+  readonly kind: "failing" | "absent";
+  readonly text: string;
+}
+
+/**
+ * For each member, the task that it last took the leadership for. The others share that task's wait, because a takeover restarts
+ * them all. The kinds are separate, so that a task which fails everywhere does not keep a hung leader in place.
+ */
+const LAST_TAKEOVERS = new WeakMap<StatusTracker, Map<Problem["kind"], LeaderTakeover>>();
+
 export class LeaderTakeover {
   readonly #scope: Scope;
   readonly #status: StatusTracker;
@@ -61,7 +72,7 @@ export class LeaderTakeover {
         if (problem === undefined) continue;
         // The followers take turns, so that the first one's transfer cancels the others.
         await until.sleep(this.#scope.host.clock, this.#rank(leader) * TAKEOVER.turnMs);
-        if (!until.isCancelled() && this.#mayTakeOver()) await this.#takeOver(leader, problem);
+        if (!until.isCancelled() && this.#mayTakeOver(problem)) await this.#takeOver(leader, problem);
         else await until.sleep(this.#scope.host.clock, TAKEOVER.absenceMs);
       } catch (error) {
         if (!until.isCancelled() && !isOutage(error) && !EngineError.is(error, "CLOSED")) this.#reportFailure(leader, error);
@@ -82,7 +93,7 @@ export class LeaderTakeover {
   }
 
   /** Resolves with what is wrong, or with undefined once it is time to look again. */
-  async #findProblem(leader: LeaderInfo, until: Cancellation): Promise<string | undefined> {
+  async #findProblem(leader: LeaderInfo, until: Cancellation): Promise<Problem | undefined> {
     const { client } = this.#scope;
     const options = { signal: until.signal };
     const { holder, revision } = await readHolder(client, this.#name, options);
@@ -96,8 +107,9 @@ export class LeaderTakeover {
       if (await this.#waitForChange(holder, revision, until)) return undefined;
       if (holder !== undefined) return void this.onStable();
     }
-    if (last?.error !== undefined) return `keeps failing on ${leader.name} (${describeStoredError(last.error)})`;
-    return `does not run on ${leader.name}, whose application hangs or has not called whileLeader()`;
+    if (last?.error !== undefined)
+      return { kind: "failing", text: `keeps failing on ${leader.name} (${describeStoredError(last.error)})` };
+    return { kind: "absent", text: `does not run on ${leader.name}, whose application hangs or has not called whileLeader()` };
   }
 
   /** Resolves with true once the holder has gone or failed or, without one, once there is one, and with false after a while. */
@@ -131,12 +143,17 @@ export class LeaderTakeover {
     return members.members.filter(({ id, role }) => role === "voter" && id !== leader.id && id < memberId).length;
   }
 
-  #mayTakeOver(): boolean {
-    const { role, isInMaintenance } = this.#status.node;
-    return role === "follower" && isInMaintenance !== true && this.#scope.host.clock.now() >= this.#retryAt;
+  #lastFor(kind: Problem["kind"]): LeaderTakeover {
+    return LAST_TAKEOVERS.get(this.#status)?.get(kind) ?? this;
   }
 
-  async #takeOver(leader: LeaderInfo, problem: string): Promise<void> {
+  #mayTakeOver({ kind }: Problem): boolean {
+    const { role, isInMaintenance } = this.#status.node;
+    const retryAt = Math.max(this.#retryAt, this.#lastFor(kind).#retryAt);
+    return role === "follower" && isInMaintenance !== true && this.#scope.host.clock.now() >= retryAt;
+  }
+
+  async #takeOver(leader: LeaderInfo, { kind, text: problem }: Problem): Promise<void> {
     const { host } = this.#scope;
     const { name } = this.#status.node;
     // The function may start before the call has resolved.
@@ -147,7 +164,15 @@ export class LeaderTakeover {
       this.#lastTakeover = undefined;
       throw error;
     }
-    this.#backoffMs = nextBackoff(this.#backoffMs, TAKEOVER.backoffMsMin, TAKEOVER.backoffMsMax);
+    // Several tasks can ask for the same takeover, which counts once.
+    const last = this.#lastFor(kind);
+    const backoffMs = Math.max(this.#backoffMs, last.#backoffMs);
+    if (last !== this && host.clock.now() < last.#retryAt) {
+      [this.#backoffMs, this.#retryAt] = [backoffMs, last.#retryAt];
+      return;
+    }
+    LAST_TAKEOVERS.getOrInsertComputed(this.#status, () => new Map()).set(kind, this);
+    this.#backoffMs = nextBackoff(backoffMs, TAKEOVER.backoffMsMin, TAKEOVER.backoffMsMax);
     this.#retryAt = host.clock.now() + this.#backoffMs;
     /**
      * @message has taken the leadership, because

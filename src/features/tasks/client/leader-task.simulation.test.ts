@@ -109,7 +109,7 @@ const MUTANTS: Readonly<Record<string, Edit & { readonly scenario: number; reado
   },
   "a takeover has no backoff": {
     file: "features/tasks/client/leader-takeover.ts",
-    find: "this.#scope.host.clock.now() >= this.#retryAt",
+    find: "this.#scope.host.clock.now() >= retryAt",
     replace: "true",
     scenario: 7,
     failure: /the leadership does not flap/,
