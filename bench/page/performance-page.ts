@@ -107,7 +107,7 @@ Then each balance is a [key](keys.md), which also has a revision and a history:
 ${figures.compare("keys", "Throughput of keys relative to hashicorp/raft", keys, ...sides)}
 
 A single caller's writes and linearizable reads are slower here, because each crosses to the member's thread and back. That thread keeps the cluster running
-while your event loop is blocked.`;
+while your event loop is blocked. The reads are also [not like for like](comparison.md#compared-with-hashicorpraft), because \`VerifyLeader\` may skip part of a round trip.`;
 }
 
 function renderReplicas(figures: Figures): string {
