@@ -53,7 +53,11 @@ describe("a cluster with discovery in PostgreSQL", { skip: WITHOUT_POSTGRES, con
     await untilRedundant(...pair);
     route.switchTo(await promote());
     await server.kill();
-    await poll(async () => !(await isSynchronous(pair[0])) && !(await isSynchronous(pair[1])));
+    // A new leader is not synchronous either until its first heartbeat, which a write waits for.
+    await poll(async () => {
+      await pair[1].put("k", "0");
+      return !(await isSynchronous(pair[0])) && !(await isSynchronous(pair[1]));
+    });
     route.setFault("unreachable");
     await pair[1].put("k", "1");
     route.setFault(undefined);
