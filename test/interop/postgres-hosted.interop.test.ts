@@ -76,32 +76,6 @@ describe("on a hosted PostgreSQL database", { skip: WITHOUT_POSTGRES, concurrenc
       setDelay(0);
     });
 
-  test("a replica with an outbox has three connections with a URL and two with a pool, and neither a locked outbox nor the application delays a tiebreak", async (context) => {
-    const { replicas, server } = await openHostedDatabase(context);
-    const routes = [await startRoute(context, server), await startRoute(context, server)];
-    const pools = [new pg.Pool({ connectionString: routes[0]!.appUrl }), postgres(routes[1]!.appUrl)] as const;
-    const pair = [await replicas.open(routes[0]!.appUrl), await replicas.open(pools[1])] as const;
-    for (const [at, engine] of pair.entries())
-      for (const name of ["one", "two"]) await openOutbox(engine, { database: pools[at]!, name, onError: () => {} });
-    await untilRedundant(...pair);
-    // The long form covers the replacement of the connections.
-    for (const end = performance.now() + (IS_SHORT ? 3_000 : 70_000); performance.now() < end; await sleep(100))
-      await pair[0].put("k", "0");
-    // An outbox that has a pool to itself opens its next connection before it closes the last. That makes four, unless
-    // the bucket is replacing one of its own at that moment.
-    const [withUrl, withPool] = [routes[0]!.peakConnections, routes[1]!.peakConnections];
-    assert.ok(withUrl === 3 || (withUrl === 4 && !IS_SHORT), `${withUrl} connections`);
-    assert.equal(withPool, 2);
-
-    const migration = new pg.Client(server.url);
-    await migration.connect();
-    await migration.query("BEGIN; LOCK d_engine.d_engine_outbox");
-    await poll(async () => (await migration.query("SELECT FROM pg_locks WHERE NOT granted")).rowCount! > 0);
-    await pair[0].close({ leave: false });
-    await pair[1].put("k", "1");
-    await migration.end();
-  });
-
   test("a locked outbox delays neither the backup nor the seal, even on one connection", async (context) => {
     const { replicas, server, url } = await openHostedDatabase(context);
     await server.query("ALTER ROLE app CONNECTION LIMIT 1");
@@ -359,3 +333,34 @@ describe("on a hosted PostgreSQL database", { skip: WITHOUT_POSTGRES, concurrenc
     await replicas.open(new pg.Pool({ connectionString: url, ssl: { ca: String(MEMBER_TLS.ca) } }));
   });
 });
+
+// It runs alone. Other tests delay the proxy, and a replica hedges an attempt to connect that seems to hang.
+test(
+  "a replica with an outbox has three connections with a URL and two with a pool, and neither a locked outbox nor the application delays a tiebreak",
+  { skip: WITHOUT_POSTGRES },
+  async (context) => {
+    const { replicas, server } = await openHostedDatabase(context);
+    const routes = [await startRoute(context, server), await startRoute(context, server)];
+    const pools = [new pg.Pool({ connectionString: routes[0]!.appUrl }), postgres(routes[1]!.appUrl)] as const;
+    const pair = [await replicas.open(routes[0]!.appUrl), await replicas.open(pools[1])] as const;
+    for (const [at, engine] of pair.entries())
+      for (const name of ["one", "two"]) await openOutbox(engine, { database: pools[at]!, name, onError: () => {} });
+    await untilRedundant(...pair);
+    // The long form covers the replacement of the connections.
+    for (const end = performance.now() + (IS_SHORT ? 3_000 : 70_000); performance.now() < end; await sleep(100))
+      await pair[0].put("k", "0");
+    // An outbox that has a pool to itself opens its next connection before it closes the last. That makes four, unless
+    // the bucket is replacing one of its own at that moment.
+    const [withUrl, withPool] = [routes[0]!.peakConnections, routes[1]!.peakConnections];
+    assert.ok(withUrl === 3 || (withUrl === 4 && !IS_SHORT), `${withUrl} connections`);
+    assert.equal(withPool, 2);
+
+    const migration = new pg.Client(server.url);
+    await migration.connect();
+    await migration.query("BEGIN; LOCK d_engine.d_engine_outbox");
+    await poll(async () => (await migration.query("SELECT FROM pg_locks WHERE NOT granted")).rowCount! > 0);
+    await pair[0].close({ leave: false });
+    await pair[1].put("k", "1");
+    await migration.end();
+  },
+);
