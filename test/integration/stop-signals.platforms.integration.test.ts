@@ -71,7 +71,8 @@ test("two busy replicas that are stopped together seal in time", OPTIONS, async 
   const { startReady, isSealed } = await createDeployment(context);
   const code = `${OPEN} await runEndlessJob(engine);`;
   const replicas = [await startReady(writeApplication(code)), await startReady(writeApplication(code), { D_ENGINE_NAME: "b" })];
-  assert.deepEqual([await Promise.all(replicas.map((replica) => stop(replica, "SIGTERM"))), isSealed()], [[0, 0], true]);
+  const statuses = await Promise.all(replicas.map((replica) => stop(replica, "SIGTERM")));
+  assert.deepEqual([statuses, isSealed()], [[0, 0], true], replicas.map(({ stderr }) => stderr).join("\n"));
 });
 
 test("busy processes that share a directory seal in time, also with engines that lack the option", OPTIONS, async (context) => {

@@ -205,8 +205,8 @@ test("every route rejects a body just over each limit at a bounded cost", WITH_T
     await meter.check(`${method} ${path} over HTTP/2`, () => overHttp2({ ":method": method, ":path": path }, oversized), denial);
     const asUser = (): Promise<string> =>
       overHttp2({ ":method": method, ":path": path, authorization: server.token }, Buffer.alloc(2 * REQUEST_BYTES_MAX + 1));
-    // A report's body is discarded instead, and the rest is rejected because its claim does not exist.
-    const rejection = /\/claims\/[^/]+\/(?:complete|fail)\b/.test(path) ? /^409 / : /^413 /;
+    // A failure's body is discarded instead, and the rest is rejected because its claim does not exist.
+    const rejection = /\/claims\/[^/]+\/fail\b/.test(path) ? /^409 / : /^413 /;
     await meter.check(`${method} ${path} from a user`, asUser, rejection, AUTHENTICATED_COST_MAX);
   }
   context.diagnostic(String(meter));
