@@ -273,7 +273,7 @@ export class SimDeployment {
       const [, from = "0", to = "0"] = /revisions? (?:(\d+) to )?(\d+)/.exec(engine!.health().reasons.join()) ?? [];
       for (const [key, writer] of this.#split!) {
         const revision = this.acknowledged.get(key)!;
-        if (writer === loser && revision >= Number(from) && revision <= Number(to)) this.acknowledged.delete(key);
+        if (writer.disk === loser.disk && revision >= Number(from) && revision <= Number(to)) this.acknowledged.delete(key);
       }
       const { signal } = this.#lockHolders.get(loser) ?? {};
       assert.ok(signal?.aborted !== false, `two holders: ${name} has stopped, but still holds its lock`);

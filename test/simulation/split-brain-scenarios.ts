@@ -296,6 +296,26 @@ const REGIONS: Scenarios = {
   },
 
   /** @guarantee discovery */
+  "the bucket decides between two winners that meet, and not their terms": async (seed) => {
+    for (const keeps of ["first", "last"] as const) {
+      const deployment = await deployVoters(2, { ...withBucket(seed), maxRequestGapMs: 300 });
+      const follower = followerOf(deployment);
+      await winTwice(deployment, [follower]);
+      // A restart raises its term.
+      deployment.isIdle = true;
+      await deployment.scheduler.advance(1_000);
+      deployment.crash(follower);
+      await startReady(deployment, { disk: follower.disk, name: follower.name });
+      deployment.network.heal();
+      await deployment.scheduler.advance(3_000);
+      deployment.bucket.converge(keeps);
+      const losers = await deployment.endSplit();
+      assert.equal(losers.length, 1, "not exactly one replica has stopped");
+      await restartLosers(deployment, losers);
+    }
+  },
+
+  /** @guarantee discovery */
   "a replica that has followed a false winner stops too, also without that winner and after a restart": async (seed) => {
     for (const restarts of [false, true]) {
       const deployment = await deployVoters(2, { ...withBucket(seed, false), maxRequestGapMs: 300 });

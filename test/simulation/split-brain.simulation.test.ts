@@ -13,6 +13,12 @@ testScenarios(SCENARIOS, { slow: ["a copy of a running replica joins"] });
 
 testMutants("test/simulation/split-brain-scenarios.ts", [
   [
+    "a winner follows a rival with a higher term",
+    "the bucket decides between two winners",
+    /not exactly one replica/,
+    ["core/raft/raft.ts", " || isFromRival(state, message)", ""],
+  ],
+  [
     "a copy does not look for its original",
     "a copy of a running replica",
     SPLIT_BRAIN,

@@ -74,7 +74,7 @@ import { appendAsLeader, appendOutageEnd, becomeFollower } from "./roles.ts";
 import { onLeaderDown, shortenElectionTimer, resetElectionTimer } from "./election-timer.ts";
 import { beginSnapshotInstall, isSnapshotNeeded, onInstallSnapshot, onSnapshotInstalled } from "./snapshot.ts";
 import { RaftState } from "./state.ts";
-import { canClaim, neededTiebreak, nextTiebreaker, onTiebreak, pruneTiebreaks, type Tiebreak } from "./tiebreak.ts";
+import { canClaim, isFromRival, neededTiebreak, nextTiebreaker, onTiebreak, pruneTiebreaks, type Tiebreak } from "./tiebreak.ts";
 import { winsOf } from "./tiebreak-state.ts";
 import { expireTransfer, transferLeadership } from "./transfer.ts";
 import { onDurableIndex, commitOnFollower, needsDurableIndex } from "./follower-commit.ts";
@@ -278,7 +278,7 @@ export class Raft {
     const state = this.#state;
     const { from, to, term } = message;
     if (to !== state.id || from === state.id || !Number.isSafeInteger(term) || term < 0 || term > TERM_MAX) return;
-    if (state.hasUnknownPromises) return;
+    if (state.hasUnknownPromises || isFromRival(state, message)) return;
     if (term > state.term && !this.#adoptTerm(message)) return;
     if (term < state.term && !this.#onStaleMessage(message)) return;
     switch (message.kind) {

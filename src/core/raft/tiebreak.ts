@@ -8,10 +8,13 @@
  */
 import { advanceCommit } from "./commit.ts";
 import type { Configuration, MemberId } from "./configuration.ts";
-import { isVoter, tallyVotes } from "./quorum.ts";
+import type { Message } from "./message.ts";
+import { isSoleVoter, isVoter, tallyVotes } from "./quorum.ts";
 import { confirmRounds } from "./read-index.ts";
 import type { RaftState } from "./state.ts";
 import { effectiveVoters } from "./tiebreak-state.ts";
+
+const LEADER_MESSAGES: ReadonlySet<Message["kind"]> = new Set(["AppendEntries", "Heartbeat", "DurableIndex", "InstallSnapshot"]);
 
 /** A tiebreaker, and the voter that it names or should name. */
 export interface Tiebreak {
@@ -61,6 +64,15 @@ export function onTiebreak(state: RaftState, { tiebreaker, winner }: Tiebreak, r
     // The old leader may be serving reads under this member's promise.
     state.election.deadline = Math.min(state.election.deadline, Math.max(state.now, state.election.promisedUntil));
   }
+}
+
+/**
+ * Returns whether the loser of this lone leader's tiebreak acts as a leader. Unless it is about to be deposed, a faulty store has
+ * let it win too, and only the store can say which of the two must stop. Their logs may even have the same terms.
+ */
+export function isFromRival({ id, role, configuration }: RaftState, { kind, from }: Message): boolean {
+  if (role !== "leader" || configuration.wins === undefined || !LEADER_MESSAGES.has(kind)) return false;
+  return isSoleVoter(configuration, id) && configuration.wins.some(({ winner, loser }) => winner === id && loser === from);
 }
 
 /** Forgets the winners of pairs that have ended. */

@@ -184,6 +184,7 @@ export const FOLLOWER_SCENARIOS: Readonly<Record<string, ScriptedScenario>> = {
     requestRead(cluster.member("C"));
     cluster.settle((message) => involving("A")(message) || message.kind === "AppendEntries");
     assert.deepEqual(indexesOf(cluster.member("C")), []);
+    assert.equal(cluster.member("C").raft.contradictedIndex, 0, "an index of an earlier term would make the follower stop");
   },
 
   "a request confirms nothing once the cluster lease has ended": (raft) => {
