@@ -108,12 +108,12 @@ test("BullMQ", { skip, timeout: 120_000 }, async (outer) => {
     context.after(() => slashed.close());
     await slashed.add("a", 1);
     assert.throws(() => engine.queue("a/b"), INVALID);
-    const large = "x".repeat(70_000);
+    const large = "x".repeat(1_100_000);
     work(async () => large);
     await reach("completed");
     assert.equal((await theirs.getJob(id!))!.returnvalue, large);
-    ours.work(() => large);
-    assert.equal(await ours.waitForResult("7"), undefined);
+    ours.work({ onError: ignore }, () => large);
+    await assert.rejects(ours.waitForResult("7"), /result/);
   });
 
   await outer.test("finished jobs are kept there, and only the last 1,000 here, even with an age limit", async (context) => {

@@ -29,16 +29,22 @@ const onCluster = (scenario: (cluster: ScenarioCluster) => Promise<void>) => ():
   new ScenarioCluster().run(scenario);
 const sequence = (from: number, through: number): number[] => Array.from({ length: through - from + 1 }, (_, i) => from + i);
 
+/** Few crash points follow the removal of a segment, and a crash there only may lose what was moved out of it. */
+const RECLAIM_SEEDS = 4;
+
 /** Repeats a scenario with a crash at each file operation, until it returns false because there are no more. */
 function atEachCrashPoint(
   nodes: number,
   scenario: (cluster: ScenarioCluster, point: number) => Promise<boolean>,
+  seeds = 1,
 ): () => Promise<void> {
   return async () => {
-    let point = 0;
-    const attempt = (cluster: ScenarioCluster): Promise<boolean> => scenario(cluster, point);
-    while (await new ScenarioCluster(nodes).run(attempt)) assert.ok(++point < CRASH_POINTS_MAX);
-    if (point === 0) throw new Error("no crash was injected");
+    for (let seed = 1; seed <= seeds; seed++) {
+      let point = 0;
+      const attempt = (cluster: ScenarioCluster): Promise<boolean> => scenario(cluster, point);
+      while (await new ScenarioCluster(nodes, seed).run(attempt)) assert.ok(++point < CRASH_POINTS_MAX);
+      if (point === 0) throw new Error("no crash was injected");
+    }
   };
 }
 
@@ -119,20 +125,24 @@ export const SCENARIOS: readonly Scenario[] = [
     // The store's segment rewrite takes the place of etcd's defragmentation.
     name: "a crash while disk space is reclaimed changes neither the revision nor the data",
     mutant: [edit("storage/records/segment-store.ts", "    this.sync();\n    reader.close();", "    reader.close();")],
-    run: atEachCrashPoint(3, async (cluster, point) => {
-      const { engine, follower } = cluster;
-      await engine.put("kept", VALUE);
-      for (let round = 0; round < 4; round++) await cluster.write(20);
-      await cluster.sleep(200);
-      const { fileSystem } = follower.disk;
-      const segments = fileSystem.paths().filter((file) => file.includes("store"));
-      const reclaimed = engine.maintenance.compact(82).then(() => cluster.write(20));
-      const hasCrashed = await cluster.crashDuring(follower, point, () => reclaimed);
-      await reclaimed;
-      assert.equal(await cluster.assertConverged(), 102);
-      assert.ok(hasCrashed || segments.some((file) => !fileSystem.exists(file)), "no segment was reclaimed");
-      return hasCrashed;
-    }),
+    run: atEachCrashPoint(
+      3,
+      async (cluster, point) => {
+        const { engine, follower } = cluster;
+        await engine.put("kept", VALUE);
+        for (let round = 0; round < 4; round++) await cluster.write(20);
+        await cluster.sleep(200);
+        const { fileSystem } = follower.disk;
+        const segments = fileSystem.paths().filter((file) => file.includes("store"));
+        const reclaimed = engine.maintenance.compact(82).then(() => cluster.write(20));
+        const hasCrashed = await cluster.crashDuring(follower, point, () => reclaimed);
+        await reclaimed;
+        assert.equal(await cluster.assertConverged(), 102);
+        assert.ok(hasCrashed || segments.some((file) => !fileSystem.exists(file)), "no segment was reclaimed");
+        return hasCrashed;
+      },
+      RECLAIM_SEEDS,
+    ),
   },
   {
     issue: 15_220,
