@@ -163,6 +163,6 @@ void test("the server conforms to its OpenAPI document", unless(SCHEMATHESIS, "s
   const run = new CliProcess(context, [...args, "--phases", "coverage,fuzzing"], { command: [SCHEMATHESIS!], cwd: directory });
   assert.equal(await run.exited, 0, run.stdout + run.stderr);
   context.diagnostic(run.stdout.slice(run.stdout.indexOf("SUMMARY")));
-  assert.match(run.stdout, /Tested: 15\n/);
+  assert.match(run.stdout, /Tested: 17\n/);
   assert.equal((await queue.getCounts()).completed, 1);
 });

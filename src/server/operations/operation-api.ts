@@ -32,6 +32,7 @@ const ERRORS = {
   404: "The job, the machine or the path does not exist.",
   409: "The claim has ended, so stop working on its job. Or a newer job has a retry's key, or a machine's command threw.",
   429: "The backlog is full, or a limit is exceeded. Retry later.",
+  431: "The URL or the headers are too long.",
   501: "The cluster has not finished its upgrade to a version that supports the request.",
   503: "This member cannot serve the request. Try another.",
   504: "The request timed out, and may have been applied.",

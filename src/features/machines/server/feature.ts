@@ -16,7 +16,9 @@ import { executeJson, getJson } from "../client/json-calls.ts";
 import { MACHINE_REPLY_BYTES_MAX } from "../limits.ts";
 
 const SERVICE = "d_engine.machines.Machines";
-const { object, json, described, NAME, TEXT, COUNT } = SCHEMAS;
+const { object, json, described, text, NAME, COUNT } = SCHEMAS;
+/** A path is in the URL, which must fit in the headers of an HTTP request. */
+const PATH_CHARACTERS_MAX = 4_096;
 const REPLY = json(MACHINE_REPLY_BYTES_MAX);
 
 const OPERATIONS = {
@@ -25,7 +27,7 @@ const OPERATIONS = {
     "GET /v1/machines/{machine}/state",
     object({}),
     object({ value: REPLY, revision: COUNT, version: COUNT }),
-    { path: described(TEXT, "A JSON Pointer, such as /owners/17. By default, the whole state.") },
+    { path: described(text(PATH_CHARACTERS_MAX), "A JSON Pointer, such as /owners/17. By default, the whole state.") },
   ),
   Execute: operation(
     "Execute a command of a machine.",
