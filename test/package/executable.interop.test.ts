@@ -169,7 +169,12 @@ test("the commands for keys, leases and features work", OPTIONS, async (t) => {
   client.schedule("nightly", "0 3 * * *", () => {});
   await client.rateLimiter("api", { max: 5, windowMs: 600_000 }).consume("ann");
   await client.cache("pages").set("home", "hello");
-  await (await client.machine(defineMachine({ name: "counter", initial: {}, commands: {} }))).close();
+  const counter = defineMachine({ name: "counter", initial: { count: 0 }, commands: { add: (state) => ++state.count } });
+  const machine = await client.machine(counter);
+  await cli("machine execute counter add");
+  assert.equal(await cli("machine get counter count"), "1\n");
+  await cli("machine upgrade counter");
+  await machine.close();
   const exported = await cli("put a 1").then(() => cli("export --prefix a"));
   await cli("import --overwrite", { stdin: exported });
   await cli("txn", { stdin: "\nput a 2\n" });
