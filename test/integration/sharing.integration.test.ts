@@ -162,8 +162,11 @@ test("a version with another protocol cannot attach, and fails the engines that 
   // This engine's thread crashes, so it keeps trying to take over.
   const workerUrl = path.join(newDirectory(), "worker.mjs");
   writeFileSync(workerUrl, 'throw new Error("crashed");');
-  const stranded = await open(t, dataDir, { workerUrl, log: () => {} });
+  writeFileSync(path.join(path.dirname(workerUrl), "disk-worker.mjs"), "");
+  const messages: string[] = [];
+  const stranded = await open(t, dataDir, { workerUrl, log: (record) => messages.push(record.message) });
   await host.close();
+  await until(() => messages.includes("failed to take over the node; retrying"));
   await open(t, dataDir, {}, newer);
   await assert.rejects(stranded.put("k", ""), { code: "UNAVAILABLE", message: /d-engine 99\.0\.0, which cannot share/ });
   assert.equal(stranded.state.kind === "failed" && stranded.state.error.code, "INCOMPATIBLE");
