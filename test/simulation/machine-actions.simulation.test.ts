@@ -43,7 +43,7 @@ testMutants("test/simulation/machine-action-scenarios.ts", [
     [
       `${CLIENT}/machine-replica.ts`,
       "this.#wasBacklogged = staged.isBacklogged;",
-      'this.effects.add("acted", [staged.nextToken(), 1, \'"x"\']), this.position.tokens += 9;',
+      'this.effects.add("acted", [staged.nextToken(), 1, \'"x"\', `x${this.position.tokens}`]), this.position.tokens += 9;',
     ],
   ],
   [

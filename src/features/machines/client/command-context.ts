@@ -67,13 +67,7 @@ export class LoggedContext implements MachineContext {
   }
 
   get randomUUID(): () => string {
-    return () => {
-      const bytes = this.#draw();
-      // The version and the variant (RFC 9562, section 5.4).
-      bytes[6] = 0x40 | (bytes[6]! & 0x0f);
-      bytes[8] = 0x80 | (bytes[8]! & 0x3f);
-      return bytes.toString("hex", 0, 16).replace(/^(.{8})(.{4})(.{4})(.{4})/, "$1-$2-$3-$4-");
-    };
+    return () => toUuid(this.#draw());
   }
 
   get nextToken(): () => number {
@@ -102,10 +96,20 @@ export class LoggedContext implements MachineContext {
   }
 
   #draw(): Buffer {
-    return createHash("sha256")
-      .update(`${this.#origin.key} ${this.#index} ${this.#draws++}`)
-      .digest();
+    return drawBytes(this.#origin, `${this.#index} ${this.#draws++}`);
   }
+}
+
+/** Returns 32 bytes that are the same in every process, and differ for each entry and label. */
+function drawBytes({ key }: CommandOrigin, label: string): Buffer {
+  return createHash("sha256").update(`${key} ${label}`).digest();
+}
+
+function toUuid(bytes: Buffer): string {
+  // The version and the variant (RFC 9562, section 5.4).
+  bytes[6] = 0x40 | (bytes[6]! & 0x0f);
+  bytes[8] = 0x80 | (bytes[8]! & 0x3f);
+  return bytes.toString("hex", 0, 16).replace(/^(.{8})(.{4})(.{4})(.{4})/, "$1-$2-$3-$4-");
 }
 
 export class StagedActions {
@@ -182,7 +186,8 @@ export class StagedActions {
       const message = `the effect ${effect} of machine ${name} is backlogged; check that a process handles it with work()`;
       throw overLimitError(message, "machineEffects", OUTBOX_EFFECTS_MAX, RETRY_AFTER_RESOURCE_MS);
     }
-    staged.rows.push([this.nextToken(), this.#origin.revision, text]);
+    const id = this.nextToken();
+    staged.rows.push([id, this.#origin.revision, text, toUuid(drawBytes(this.#origin, `effect ${id}`))]);
     staged.characters += text.length;
     this.hash = hashPrimitive(hashPrimitive(this.hash, effect), text);
   }

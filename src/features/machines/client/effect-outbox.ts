@@ -6,8 +6,11 @@ export const OUTBOX_EFFECTS_MAX = 100_000;
 /** The total length of their payloads. Replicated. */
 export const OUTBOX_CHARACTERS_MAX: number = 32 << 20;
 
-/** IDs rise. `revision` is that of the command, and `payload` is in the form of encodeData(). */
-export type EffectRow = readonly [id: number, revision: number, payload: string];
+/**
+ * IDs rise. `revision` is that of the command, and `payload` is in the form of encodeData(). Handlers get the UUID, because
+ * another system would take the effects of two machines with the same ID for duplicates.
+ */
+export type EffectRow = readonly [id: number, revision: number, payload: string, uuid: string];
 
 /** In a snapshot. It starts the effects of one name anew, or appends to them. */
 export type EffectLine = { readonly effect: string } & ({ readonly relayedId: number } | { readonly rows: readonly EffectRow[] });

@@ -41,10 +41,10 @@ export class EffectQueues {
     return this.#queues.getOrInsertComputed(effect, () => this.#client.queue(effect, options));
   }
 
-  toJobOp(effect: string, [id, , payload]: EffectRow): JobOp {
+  toJobOp(effect: string, [, , payload, uuid]: EffectRow): JobOp {
     const json = isJsonData(payload) ? decodeData(payload) : undefined;
     const data = json === undefined || isEncoded(json) ? { [ENCODED]: payload } : json;
-    return this.#queueOf(effect).addOp(data, { id: String(id) });
+    return this.#queueOf(effect).addOp(data, { id: uuid });
   }
 
   work(effect: string, options: EffectWorkOptions, handler: EffectHandler): QueueWorker {

@@ -230,6 +230,23 @@ test("an effect is retried with the same ID, blocks no other, and never runs if 
 });
 
 /** @guarantee machine-effects */
+test("effects never share an ID, also across namespaces and after their machine is created again", async (t) => {
+  const cluster = await openLedgerCluster(t, { nodes: 1 });
+  const engine = cluster.engine("n1");
+  const ids: string[] = [];
+  for (const client of [engine.namespace("a/"), engine.namespace("b/"), engine.namespace("a/")]) {
+    const machine = await client.machine(desk);
+    machine.work("other", (_, { effectId }) => ids.push(effectId));
+    await machine.execute("flood", 100);
+    await cluster.clock.advance(5_000);
+    await machine.close();
+    await client.admin.deleteMachine("desk");
+  }
+  assert.equal(new Set(ids).size, 300);
+  assert.match(ids[0]!, /^[\da-f]{8}-[\da-f]{4}-4[\da-f]{3}-[89ab][\da-f]{3}-[\da-f]{12}$/);
+});
+
+/** @guarantee machine-effects */
 test("a full backlog rejects further effects of its name, postpones timers, and loses nothing", async (t) => {
   const cluster = await openLedgerCluster(t, { nodes: 1, ...silent });
   const engine = cluster.engine("n1");
