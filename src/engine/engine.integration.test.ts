@@ -6,7 +6,7 @@ import { Engine, EngineError, type EngineOptions } from "../index.ts";
 import { createTestCluster } from "../testing/test-cluster.ts";
 import { clientSuite } from "../client/test/client-suite.ts";
 import { temporaryDirectory } from "../../test/support/temporary-directory.ts";
-import { unlessShort } from "../../test/support/depth.ts";
+import { sampleIfShort, unlessShort } from "../../test/support/depth.ts";
 
 const modes: readonly { readonly name: string; options(directory: string): EngineOptions }[] = [
   ...unlessShort([{ name: "disk, inline", options: (dataDir: string) => ({ dataDir, thread: "inline" }) as const }]),
@@ -15,7 +15,7 @@ const modes: readonly { readonly name: string; options(directory: string): Engin
 
 for (const mode of modes) {
   describe(`the embedded engine: ${mode.name}`, () => {
-    for (const { name, run } of clientSuite) {
+    for (const { name, run } of sampleIfShort(clientSuite)) {
       test(name, async () => {
         const directory = temporaryDirectory();
         const engine = await Engine.open({ ...mode.options(join(directory, "data")), timeoutMs: 30_000 });

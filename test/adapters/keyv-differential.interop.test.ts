@@ -12,7 +12,7 @@ import { TURNS_PER_KEY_MAX } from "../../src/features/cache/adapters/call-order.
 import { CACHE_KEY_BYTES_MAX, CACHE_TTL_MS_MAX, CACHE_VALUE_BYTES_MAX } from "../../src/features/cache/limits.ts";
 import { freeAddresses } from "../../src/host/test/free-addresses.ts";
 import { SimRandom } from "../../src/testing/simulated/sim-random.ts";
-import { DEPTH } from "../support/depth.ts";
+import { DEPTH, firstIfShort } from "../support/depth.ts";
 import { readText } from "../support/paths.ts";
 import { NodeProcess } from "../support/process-cluster.ts";
 import { temporaryDirectory } from "../support/temporary-directory.ts";
@@ -183,7 +183,7 @@ const ROLES: Readonly<Record<string, (context: TestContext) => Promise<Engine>>>
   },
 };
 
-for (const [role, openEngine] of Object.entries(ROLES))
+for (const [role, openEngine] of firstIfShort(Object.entries(ROLES)))
   /** @guarantee caches */
   test(`Keyv 5 and 6 have the same outcomes as on Redis, on ${role}`, { skip, timeout: 600_000 }, async (context) => {
     const server = await startRedis(`${temporaryDirectory()}/`, "none");

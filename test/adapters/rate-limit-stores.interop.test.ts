@@ -10,7 +10,7 @@ import { createTestCluster } from "../../src/testing/test-cluster.ts";
 import { temporaryDirectory } from "../support/temporary-directory.ts";
 import { EXPRESS, FASTIFY, FLEXIBLE, THROTTLER, type AnyLibrary } from "./rate-limit-libraries.ts";
 import { compareStores, type Stores } from "./store-comparison.ts";
-import { firstSeed, scaled } from "../support/depth.ts";
+import { firstSeed, scaled, unlessShort } from "../support/depth.ts";
 
 const skip = process.env["REDIS_STORES"] === undefined && "Redis is not installed";
 const RUNS = scaled(30);
@@ -88,7 +88,7 @@ const MUTANTS: readonly (readonly [string, AnyLibrary, Methods])[] = [
   ],
 ];
 
-for (const [name, library, methods] of MUTANTS) {
+for (const [name, library, methods] of unlessShort(MUTANTS)) {
   test(`the comparison detects a store that ${name}`, { skip }, async (context) => {
     Object.assign(WindowLimiter.prototype, methods);
     context.after(() => void Object.assign(WindowLimiter.prototype, { countHit, refundHit }));

@@ -91,7 +91,7 @@ const MUTANTS: readonly (readonly [behavior: string, mutate: Mutation, differenc
   ]),
 ];
 
-for (const [behavior, mutate, expected] of MUTANTS) {
+for (const [behavior, mutate, expected] of unlessShort(MUTANTS)) {
   test(`a backend that ${behavior} is detected`, { skip }, async (context) => {
     const comparison = await openComparison(context, mutate);
     let difference: string | undefined;

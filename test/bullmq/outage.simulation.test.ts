@@ -10,7 +10,7 @@ import type { SimScheduler } from "../../src/testing/simulated/sim-scheduler.ts"
 import { FaultyCluster, type FaultyNode } from "../../src/testing/test/faulty-cluster.ts";
 import { deployVoters } from "../simulation/availability-scenarios.ts";
 import { withBucket } from "../simulation/discovery-scenarios.ts";
-import { IS_SHORT, seeds } from "../support/depth.ts";
+import { firstIfShort, IS_SHORT, seeds } from "../support/depth.ts";
 import { realTime } from "../../src/host/time/node-timers.ts";
 
 const JOBS = 150;
@@ -142,7 +142,7 @@ const LONG_LOCKS: Readonly<Record<string, readonly [Partial<WorkerOptions>, (job
   "extendLock()": [{ skipLockRenewal: true }, (job) => job.extendLock(job.token!, LONG_LOCK_MS)],
 };
 
-for (const [way, [options, begin]] of Object.entries(LONG_LOCKS)) {
+for (const [way, [options, begin]] of firstIfShort(Object.entries(LONG_LOCKS))) {
   test(`a lock from ${way} outlasts an outage and its machine, but not its duration`, async () => {
     const cluster = await startCluster(1, 3);
     const { scheduler, nodes } = cluster;

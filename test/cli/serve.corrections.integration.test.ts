@@ -6,6 +6,7 @@ import { test, type TestContext } from "node:test";
 import { CliProcess } from "../../src/cli/test/processes.ts";
 import { temporaryDirectory } from "../support/temporary-directory.ts";
 import { freeAddresses } from "../../src/host/test/free-addresses.ts";
+import { firstIfShort } from "../support/depth.ts";
 
 const options = { timeout: 120_000 };
 const READY = /ready to serve client requests/;
@@ -27,7 +28,7 @@ async function kill(program: CliProcess): Promise<void> {
   await program.exited;
 }
 
-for (const hasList of [true, false]) {
+for (const hasList of firstIfShort([true, false])) {
   test(
     `a wiped member that was rejected rejoins with --if-wiped replace, ${hasList ? "with" : "without"} --initial-cluster`,
     options,

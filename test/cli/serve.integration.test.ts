@@ -19,6 +19,7 @@ import { freePorts } from "../../src/host/network/node-free-ports.ts";
 import { CliProcess, startServer } from "../../src/cli/test/processes.ts";
 import { run, type CliResult } from "../../src/cli/test/run-cli.ts";
 import { temporaryDirectory } from "../support/temporary-directory.ts";
+import { slowTest } from "../support/depth.ts";
 
 const runAt = (address: string, ...args: readonly string[]): Promise<CliResult> => run([...args, "--endpoints", address]);
 
@@ -89,55 +90,68 @@ test(
   },
 );
 
-test("initial-cluster is ignored if the directory already holds this member's data", { timeout: 120_000 }, async (context) => {
-  const directory = temporaryDirectory();
-  const data = path.join(directory, "data");
-  const [firstPort = 0, secondPort = 0] = await freePorts(2);
-  const serve = (args: readonly string[]): CliProcess =>
-    new CliProcess(context, ["serve", "--name", "n1", "--data-dir", data, "--listen-client-urls", "http://127.0.0.1:0", ...args]);
-  const stop = async (program: CliProcess): Promise<void> => {
-    program.child.kill("SIGTERM");
-    assert.equal(await program.exited, EXIT.ok, program.stderr);
-  };
-  const peer = (port: number): readonly string[] => ["--listen-peer-urls", `http://127.0.0.1:${port}`];
-  const first = serve([...peer(firstPort), "--initial-cluster", `n1=http://127.0.0.1:${firstPort}`]);
-  const [, cluster = ""] = await first.waitForOutput(/"cluster":"([0-9a-f]{16})/);
-  await first.waitForOutput(/ready to serve client requests/);
-  await stop(first);
-  const lists = [
-    `n1=http://127.0.0.1:${secondPort}`,
-    `n1=http://127.0.0.1:${firstPort},n2=http://127.0.0.1:${secondPort}`,
-    `other=http://127.0.0.1:${secondPort}`,
-  ];
-  for (const list of lists) {
-    const restarted = serve([...peer(secondPort), "--initial-cluster", list]);
-    assert.equal((await restarted.waitForOutput(/"cluster":"([0-9a-f]{16})/))[1], cluster, "the cluster ID is unchanged");
-    await restarted.waitForOutput(/ready to serve client requests/);
-    assert.match(restarted.stderr, /is ignored: .* this member was bootstrapped with /);
-    await stop(restarted);
-  }
-  const same = serve([
-    ...peer(firstPort),
-    "--initial-cluster",
-    `n1=http://127.0.0.1:${firstPort}`,
-    "--initial-cluster-token",
-    "another",
-  ]);
-  await same.waitForOutput(/ready to serve client requests/);
-  assert.doesNotMatch(same.stderr, /bootstrapped with/);
-  await stop(same);
-  const other = new CliProcess(context, [
-    "serve",
-    "--name",
-    "n2",
-    "--data-dir",
-    data,
-    "--listen-client-urls",
-    "http://127.0.0.1:0",
-  ]);
-  assert.equal(await other.exited, EXIT.rejected);
-  assert.match(other.stderr, /belongs to member n1/);
-});
+slowTest(
+  "initial-cluster is ignored if the directory already holds this member's data",
+  { timeout: 120_000 },
+  async (context) => {
+    const directory = temporaryDirectory();
+    const data = path.join(directory, "data");
+    const [firstPort = 0, secondPort = 0] = await freePorts(2);
+    const serve = (args: readonly string[]): CliProcess =>
+      new CliProcess(context, [
+        "serve",
+        "--name",
+        "n1",
+        "--data-dir",
+        data,
+        "--listen-client-urls",
+        "http://127.0.0.1:0",
+        ...args,
+      ]);
+    const stop = async (program: CliProcess): Promise<void> => {
+      program.child.kill("SIGTERM");
+      assert.equal(await program.exited, EXIT.ok, program.stderr);
+    };
+    const peer = (port: number): readonly string[] => ["--listen-peer-urls", `http://127.0.0.1:${port}`];
+    const first = serve([...peer(firstPort), "--initial-cluster", `n1=http://127.0.0.1:${firstPort}`]);
+    const [, cluster = ""] = await first.waitForOutput(/"cluster":"([0-9a-f]{16})/);
+    await first.waitForOutput(/ready to serve client requests/);
+    await stop(first);
+    const lists = [
+      `n1=http://127.0.0.1:${secondPort}`,
+      `n1=http://127.0.0.1:${firstPort},n2=http://127.0.0.1:${secondPort}`,
+      `other=http://127.0.0.1:${secondPort}`,
+    ];
+    for (const list of lists) {
+      const restarted = serve([...peer(secondPort), "--initial-cluster", list]);
+      assert.equal((await restarted.waitForOutput(/"cluster":"([0-9a-f]{16})/))[1], cluster, "the cluster ID is unchanged");
+      await restarted.waitForOutput(/ready to serve client requests/);
+      assert.match(restarted.stderr, /is ignored: .* this member was bootstrapped with /);
+      await stop(restarted);
+    }
+    const same = serve([
+      ...peer(firstPort),
+      "--initial-cluster",
+      `n1=http://127.0.0.1:${firstPort}`,
+      "--initial-cluster-token",
+      "another",
+    ]);
+    await same.waitForOutput(/ready to serve client requests/);
+    assert.doesNotMatch(same.stderr, /bootstrapped with/);
+    await stop(same);
+    const other = new CliProcess(context, [
+      "serve",
+      "--name",
+      "n2",
+      "--data-dir",
+      data,
+      "--listen-client-urls",
+      "http://127.0.0.1:0",
+    ]);
+    assert.equal(await other.exited, EXIT.rejected);
+    assert.match(other.stderr, /belongs to member n1/);
+  },
+);
 
 test("a backup restored for a single member can be served with any initial-cluster", { timeout: 60_000 }, async (context) => {
   const { address, directory } = await startServer(context);
@@ -655,7 +669,7 @@ test("one server joins with --join, another the etcd way, and a removed one exit
   assert.equal((await list()).length, 2);
 });
 
-test(
+slowTest(
   "a server resumes joining after a restart, rejoins after losing its data, and leaves on shutdown",
   { timeout: 90_000 },
   async (context) => {

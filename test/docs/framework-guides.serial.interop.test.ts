@@ -13,6 +13,7 @@ import {
   startOnEmptyDisk,
   type GuideApplication,
 } from "./framework-guides.ts";
+import { slowTest } from "../support/depth.ts";
 
 const LIBRARIES = findPeer("SHUTDOWN_LIBRARIES", "shutdown");
 const OPTIONS = { skip: WITHOUT_POSTGRES || (LIBRARIES === undefined && "run scripts/install-peers.sh shutdown") };
@@ -53,7 +54,7 @@ test("the guide to Fastify finishes a request and a job, and seals", OPTIONS, as
 });
 
 /** @guarantee host-isolation */
-test("beside close-with-grace, both its function and the seal finish", OPTIONS, async (context) => {
+slowTest("beside close-with-grace, both its function and the seal finish", OPTIONS, async (context) => {
   const handler = `library("close-with-grace")(async () => {
     await app.close();
     await new Promise((resolve) => setTimeout(resolve, 300));
@@ -72,7 +73,7 @@ test("the guide to NestJS finishes a request, a job and its shutdown hooks, and 
   assert.match((await assertStopsAndResumes(context, { ...application, status: "SIGTERM" })).stdout, /flushed 1/);
 });
 
-test("the guide to NestJS seals if a provider throws, also while the engine is still opening", OPTIONS, async (context) => {
+slowTest("the guide to NestJS seals if a provider throws, also while the engine is still opening", OPTIONS, async (context) => {
   const provider = `{
     provide: "mailer",
     inject: process.env.IS_EARLY ? [] : ["d-engine:client"],

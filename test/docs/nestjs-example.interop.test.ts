@@ -9,6 +9,7 @@ import { VERSION } from "../../src/version.ts";
 import { repoPath, ROOT } from "../support/paths.ts";
 import { temporaryDirectory } from "../support/temporary-directory.ts";
 import { run } from "../support/toolchain.ts";
+import { IS_SHORT } from "../support/depth.ts";
 
 const skip = redisVersion() === undefined && "run scripts/install-peers.sh redis";
 
@@ -40,6 +41,7 @@ test("a copy of the NestJS example", { skip, timeout: 300_000 }, async (context)
     assert.equal(await countKeys(), 0);
   });
 
+  if (IS_SHORT) return;
   await context.test("passes the same tests on Redis", async () => {
     assertPasses("test:redis");
     assert.ok((await countKeys()) > 0);

@@ -13,19 +13,17 @@ import { PLATFORMS } from "./platforms.ts";
 import { IS_SHORT, scaled } from "../support/depth.ts";
 
 const DEPLOYMENTS = scaled(2);
+const CRASHES = scaled(2);
 const skip = (await namespacesUnavailableReason()) ?? false;
 
-/** One platform that replaces its replicas one at a time, and one that replaces them all at once. */
-const SHORT_FORM = ["Fly.io", "Railway"];
-const platforms = Object.entries(PLATFORMS).filter(([name]) => !IS_SHORT || SHORT_FORM.includes(name));
+const platforms = Object.entries(PLATFORMS).filter(([name]) => !IS_SHORT || name === "Fly.io");
 
 for (const [name, { graceMs, order }] of platforms) {
   test(`${name}: repeated deployments need no operator, and lose no write, session or job`, { skip }, async (context) => {
     const router = await LinuxNamespace.open();
     context.after(() => router.close());
     const file = fileURLToPath(new URL("deployments-process.ts", import.meta.url));
-    const crashes = IS_SHORT && name !== SHORT_FORM[0] ? 0 : scaled(2);
-    const parameters = [name, String(DEPLOYMENTS), temporaryDirectory(), String(crashes)] as const;
+    const parameters = [name, String(DEPLOYMENTS), temporaryDirectory(), String(CRASHES)] as const;
     const [program, ...args] = [...router.launcher, process.execPath, file, ...parameters];
     const outcome = JSON.parse((await promisify(execFile)(program, args, { maxBuffer: 16 << 20 })).stdout) as Outcome;
     const { requests, sessions, jobs, failures, slowestMs, statuses, complaints, reports, elapsedMs } = outcome;

@@ -24,6 +24,7 @@ import { until } from "../../src/host/test/until.ts";
 import { CLI, ROOT, readText, repoPath } from "../support/paths.ts";
 import { temporaryDirectory } from "../support/temporary-directory.ts";
 import { run as runProgram, runNode, write } from "../support/toolchain.ts";
+import { firstIfShort, unlessShort } from "../support/depth.ts";
 
 const TIMEOUT = { timeout: 120_000 };
 const newDirectory = (): string => path.join(temporaryDirectory(), "data");
@@ -53,7 +54,7 @@ async function assertKept(options: EngineOptions, recordStore: string): Promise<
   assert.equal(await recordStoreOf(engine), recordStore);
 }
 
-for (const thread of ["worker", "inline"] as const) {
+for (const thread of firstIfShort(["worker", "inline"] as const)) {
   test(`a directory moves between any two backends, with its history, leases and jobs (${thread})`, TIMEOUT, async () => {
     const dataDir = newDirectory();
     const [a, b] = [writeModule("a", 'export const name = "a";'), writeModule("b")];
@@ -273,7 +274,7 @@ test("a kill during a move leaves the data, whichever backend the next start ask
     for (let value = 0; value < 20; value++) await engine.put(`large/${value}`, new Uint8Array(500_000));
   }
   let current = "segments";
-  for (const delayMs of [0, 15, 40, 80, 130, 200]) {
+  for (const delayMs of [15, 80, ...unlessShort([0, 40, 130, 200])]) {
     const target = current === "sqlite" ? "segments" : "sqlite";
     const args = ["serve", "--data-dir", dataDir, "--record-store", target, "--listen-client-urls", "http://127.0.0.1:0"];
     const server = new CliProcess(t, args);

@@ -8,6 +8,7 @@ import { Engine, type EngineOptions, type LogRecord } from "d-engine";
 import { freeAddresses } from "../../src/host/test/free-addresses.ts";
 import { until } from "../../src/host/test/until.ts";
 import { temporaryDirectory } from "../support/temporary-directory.ts";
+import { firstIfShort } from "../support/depth.ts";
 
 const SKIPPED = /copied or restored; skipping/;
 const newBackup = () => ({ url: pathToFileURL(temporaryDirectory()).href });
@@ -42,7 +43,7 @@ const RESTORES: Readonly<Record<string, (copy: string, dataDir: string) => void>
 };
 
 for (const [how, restore] of Object.entries(RESTORES))
-  for (const recordStore of ["segments", "sqlite"] as const)
+  for (const recordStore of firstIfShort(["segments", "sqlite"] as const))
     /** @guarantee copied-disks */
     test(`a lone member on ${recordStore} that is restored ${how} repeats no token, however often`, async () => {
       const options = { dataDir: temporaryDirectory(), recordStore };

@@ -20,6 +20,7 @@ import { eventually } from "../../src/transport/test/test-member.ts";
 import { S3_ENVIRONMENT, startMemoryS3 } from "../support/memory-s3.ts";
 import { ROOT } from "../support/paths.ts";
 import { temporaryDirectory } from "../support/temporary-directory.ts";
+import { slowTest } from "../support/depth.ts";
 
 const joinKey = "k".repeat(32);
 
@@ -75,7 +76,7 @@ test("replicas form one cluster, and continue its revisions and history after sc
   assert.equal((await (await open(0)).put("k", "3")).revision, second.revision + 1);
 });
 
-test("members that all return at new addresses, or at each other's, elect a leader", async (context) => {
+slowTest("members that all return at new addresses, or at each other's, elect a leader", async (context) => {
   const { ports, open } = await createDeployment(context);
   for (const [round, slots] of [
     [0, 1, 2],
@@ -127,32 +128,35 @@ test("members that all return at new addresses, or at each other's, elect a lead
  * - If both of a pair stop, and one returns at a new address while its former one is silent, it waits 15 seconds
  *   before it continues alone.
  */
-test("a copy of a running member is rejected, or with discovery joins as a new one and keeps its files readable", async (context) => {
-  const { root, ports, open } = await createDeployment(context);
-  const copy = (from: string, to: string): void =>
-    cpSync(path.join(root, from), path.join(root, to), { recursive: true, filter: (file) => !lstatSync(file).isSocket() });
-  const first = await open(0);
-  const { revision } = await first.put("k", "1");
-  await first.close({ leave: false });
-  copy("data-0", "data-1");
-  const original = await open(0);
-  const withoutDiscovery = { discovery: undefined, backup: undefined };
-  await assert.rejects(open(1, withoutDiscovery), {
-    code: "INCOMPATIBLE",
-    message: new RegExp(`is a copy of .* running at 127.0.0.1:${ports[0]}. To add a member, start it with an empty directory`),
-  });
+slowTest(
+  "a copy of a running member is rejected, or with discovery joins as a new one and keeps its files readable",
+  async (context) => {
+    const { root, ports, open } = await createDeployment(context);
+    const copy = (from: string, to: string): void =>
+      cpSync(path.join(root, from), path.join(root, to), { recursive: true, filter: (file) => !lstatSync(file).isSocket() });
+    const first = await open(0);
+    const { revision } = await first.put("k", "1");
+    await first.close({ leave: false });
+    copy("data-0", "data-1");
+    const original = await open(0);
+    const withoutDiscovery = { discovery: undefined, backup: undefined };
+    await assert.rejects(open(1, withoutDiscovery), {
+      code: "INCOMPATIBLE",
+      message: new RegExp(`is a copy of .* running at 127.0.0.1:${ports[0]}. To add a member, start it with an empty directory`),
+    });
 
-  const twin = await open(1);
-  assert.deepEqual([twin.clusterId === original.clusterId, twin.memberId === original.memberId], [true, false]);
-  await using _ = await original.lock("lock");
-  assert.equal(await twin.tryLock("lock"), undefined);
+    const twin = await open(1);
+    assert.deepEqual([twin.clusterId === original.clusterId, twin.memberId === original.memberId], [true, false]);
+    await using _ = await original.lock("lock");
+    assert.equal(await twin.tryLock("lock"), undefined);
 
-  copy(`data-1/abandoned-${original.memberId}`, "data-2");
-  assert.match((await run(["survivor", "inspect", path.join(root, "data-2")])).stdout, /cannot start as its member again/);
-  await Engine.recover({ from: path.join(root, "data-2") });
-  const kept = await open(2, withoutDiscovery);
-  assert.equal((await kept.get("k"))?.modRevision, revision);
-});
+    copy(`data-1/abandoned-${original.memberId}`, "data-2");
+    assert.match((await run(["survivor", "inspect", path.join(root, "data-2")])).stdout, /cannot start as its member again/);
+    await Engine.recover({ from: path.join(root, "data-2") });
+    const kept = await open(2, withoutDiscovery);
+    assert.equal((await kept.get("k"))?.modRevision, revision);
+  },
+);
 
 test("of the engines that share a replica's directory, only the last seals", async (context) => {
   const { logs, open } = await createDeployment(context);
@@ -182,18 +186,21 @@ test("a running cluster adopts discovery, and a foreign one takes over only if t
   assert.equal((await open(1, { abandonCluster: clusters[0] })).clusterId, clusters[1]);
 });
 
-test("an empty replica that precedes a cluster's move to discovery asks for its directory, and then joins", async (context) => {
-  const { root, url, logs, open } = await createDeployment(context);
-  const single = await Engine.open({ dataDir: path.join(root, "data-0"), backup: { url } });
-  await single.queue("mail").add("later", { delayMs: 3_600_000 });
-  await single.close();
-  const joining = open(1);
-  joining.catch(() => {});
-  await until(() => logs.some((line) => line.includes("has no reachable leader")));
-  await open(0);
-  assert.equal((await (await joining).queue("mail").getCounts()).delayed, 1);
-  assert.match(logs.join(), /ran without discovery, start a replica on its data directory/);
-});
+slowTest(
+  "an empty replica that precedes a cluster's move to discovery asks for its directory, and then joins",
+  async (context) => {
+    const { root, url, logs, open } = await createDeployment(context);
+    const single = await Engine.open({ dataDir: path.join(root, "data-0"), backup: { url } });
+    await single.queue("mail").add("later", { delayMs: 3_600_000 });
+    await single.close();
+    const joining = open(1);
+    joining.catch(() => {});
+    await until(() => logs.some((line) => line.includes("has no reachable leader")));
+    await open(0);
+    assert.equal((await (await joining).queue("mail").getCounts()).delayed, 1);
+    assert.match(logs.join(), /ran without discovery, start a replica on its data directory/);
+  },
+);
 
 test("a used disk waits at a bucket that lacks its cluster, unless that cluster is abandoned", async (context) => {
   const { root, logs, open } = await createDeployment(context);
@@ -239,34 +246,37 @@ test("a replica that lacks the sealed backup's encryption key is rejected", asyn
   await assert.rejects(open(1), { code: "INVALID_ARGUMENT", message: /no key was given.*D_ENGINE_BACKUP_ENCRYPTION_KEY/ });
 });
 
-test("replicas that only dial wait for a cluster, reach each other, and survive the replacement of its voter", async (context) => {
-  const { logs, open } = await createDeployment(context);
-  const peer = { listen: false, joinKey } as const;
-  const opening = Promise.all([open(0, { peer }), open(1, { peer })]);
-  await until(() => logs.some((line) => line.includes("a replica that only dials does not start one")));
-  const old = await open(2);
-  const [a, b] = await opening;
-  const exchange = async (): Promise<void> => {
-    await using subscription = b.channel("news").subscribe();
-    await subscription.ready();
-    await a.channel("news").publish("hello");
-    for await (const { kind } of subscription) if (kind === "message") return;
-  };
-  await exchange();
-  await assert.rejects(old.cluster.promote(a.memberId), /does not listen for peers/);
+slowTest(
+  "replicas that only dial wait for a cluster, reach each other, and survive the replacement of its voter",
+  async (context) => {
+    const { logs, open } = await createDeployment(context);
+    const peer = { listen: false, joinKey } as const;
+    const opening = Promise.all([open(0, { peer }), open(1, { peer })]);
+    await until(() => logs.some((line) => line.includes("a replica that only dials does not start one")));
+    const old = await open(2);
+    const [a, b] = await opening;
+    const exchange = async (): Promise<void> => {
+      await using subscription = b.channel("news").subscribe();
+      await subscription.ready();
+      await a.channel("news").publish("hello");
+      for await (const { kind } of subscription) if (kind === "message") return;
+    };
+    await exchange();
+    await assert.rejects(old.cluster.promote(a.memberId), /does not listen for peers/);
 
-  const next = await open(3);
-  await old.close();
-  await a.withLock("locks/a", () => a.put("k", "1"));
-  assert.equal((await b.get("k"))?.text(), "1");
-  await exchange();
-  await a.close();
-  await next.close();
-  assert.ok(logs.some((line) => line.startsWith("sealed the backup")));
-  await b.close();
-  assert.ok(!logs.some((line) => line.includes("failed to leave")), "the last one has waited for a leader until its deadline");
-  await assert.rejects(open(3, { peer }), { code: "INCOMPATIBLE", message: /listens for peers, but this node only dials/ });
-});
+    const next = await open(3);
+    await old.close();
+    await a.withLock("locks/a", () => a.put("k", "1"));
+    assert.equal((await b.get("k"))?.text(), "1");
+    await exchange();
+    await a.close();
+    await next.close();
+    assert.ok(logs.some((line) => line.startsWith("sealed the backup")));
+    await b.close();
+    assert.ok(!logs.some((line) => line.includes("failed to leave")), "the last one has waited for a leader until its deadline");
+    await assert.rejects(open(3, { peer }), { code: "INCOMPATIBLE", message: /listens for peers, but this node only dials/ });
+  },
+);
 
 test("a replica does not dial a Unix socket that the bucket names", { skip: process.platform === "win32" }, async (context) => {
   const { root, url, open } = await createDeployment(context);

@@ -11,6 +11,7 @@ import { WITHOUT_POSTGRES } from "../support/postgres.ts";
 import { temporaryDirectory } from "../support/temporary-directory.ts";
 import { assertSealed, createFileStore, ENDINGS, ExitingProcess } from "./exiting-process.ts";
 import { AFTER_FIRST_MINUTE, startPostgres, startS3, replicaVariables, startReplica } from "./exiting-process.ts";
+import { firstIfShort } from "../support/depth.ts";
 
 /** The lock would otherwise keep the process alive. */
 const LOCK = `void (await engine.unref().lock("lock", { timeoutMs: 5_000, leaseTtlMs: 60_000 }))`;
@@ -27,10 +28,10 @@ test("on every kind of exit, the last replica releases its locks and seals", asy
   }
 });
 
-for (const [when, options] of [
+for (const [when, options] of firstIfShort([
   ["in", ""],
   ["after", AFTER_FIRST_MINUTE],
-] as const)
+] as const))
   test(`one of two replicas that exit at once seals, ${when} the first minute`, WITH_POSTGRES, async (context) => {
     for (const url of [await startPostgres(context), (await startS3(context)).url]) {
       const pair = [await startReplica(context, url, {}, options), await startReplica(context, url, {}, options)];

@@ -7,6 +7,7 @@ import { EXIT } from "../../src/cli/exit.ts";
 import { run } from "../../src/cli/test/run-cli.ts";
 import { Engine, EngineError } from "../../src/index.ts";
 import { temporaryDirectory } from "../support/temporary-directory.ts";
+import { firstIfShort } from "../support/depth.ts";
 
 const ACCOUNTS = 20;
 const PADDING = "x".repeat(50_000);
@@ -109,7 +110,7 @@ const COPIERS: Record<string, (writer: Writer) => Copier> = {
   },
 };
 
-for (const [description, createCopier] of Object.entries(COPIERS))
+for (const [description, createCopier] of firstIfShort(Object.entries(COPIERS)))
   test(`a copy ${description} yields an earlier state, its time, and higher tokens`, () =>
     withWriter(async (writer, dataDir, engine) => {
       await writer.write(13);

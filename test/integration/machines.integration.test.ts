@@ -11,6 +11,7 @@ import type { MachineRequest } from "../support/machine-process.ts";
 import { repoUrl, repoPath } from "../support/paths.ts";
 import { ProcessCluster, type Leadership } from "../support/process-cluster.ts";
 import { temporaryDirectory } from "../support/temporary-directory.ts";
+import { slowTest } from "../support/depth.ts";
 
 const counter = defineMachine({
   name: "counter",
@@ -49,7 +50,7 @@ test("after a kill, a machine with slow commands replays only a short tail", asy
 });
 
 /** @guarantee state-machines */
-test("a slow snapshot holds up only its own process, and costs no leadership", async (t) => {
+slowTest("a slow snapshot holds up only its own process, and costs no leadership", async (t) => {
   const cluster = await startProcesses(t, 3);
   const [leader, [follower]] = [await cluster.leader(), await cluster.followers()];
   const before = await leader.request<Leadership>({ kind: "leader" });
@@ -63,7 +64,7 @@ test("a slow snapshot holds up only its own process, and costs no leadership", a
   assert.equal((await follower!.request<Leadership>({ kind: "leader" })).term, before.term);
 });
 
-test("a state of 100 MB is stored and loaded", async () => {
+slowTest("a state of 100 MB is stored and loaded", async () => {
   const archive = defineMachine({
     name: "archive",
     initial: { pages: new Map<number, string>() },

@@ -15,6 +15,7 @@ import { disconnectPausedHolder, findHost, killHosts, startSharing, waitForSweep
 import { openGuestEngine } from "../../src/sharing/open-guest.ts";
 import { temporaryDirectory } from "../support/temporary-directory.ts";
 import { freeAddresses } from "../../src/host/test/free-addresses.ts";
+import { slowTest } from "../support/depth.ts";
 
 const root = temporaryDirectory();
 const newDirectory = (): string => mkdtempSync(path.join(root, "data-"));
@@ -119,7 +120,7 @@ test("the records of a dead process do not keep an unreferenced engine without a
 });
 
 /** @guarantee shared-directories */
-test("a paused process keeps its locks although its connection has closed", PAUSES, async (t) => {
+slowTest("a paused process keeps its locks although its connection has closed", PAUSES, async (t) => {
   const { engine, paused } = await disconnectPausedHolder(t, newDirectory());
   await paused.kill();
   await assertReleased(engine);
@@ -143,7 +144,7 @@ test("an attached engine is not ready while its host is paused, and its calls fa
   await until(() => engine.health().ready);
 });
 
-test("Engine.open says that it waits for a paused host", PAUSES, async (t) => {
+slowTest("Engine.open says that it waits for a paused host", PAUSES, async (t) => {
   const dataDir = newDirectory();
   const host = await startSharing(t, { dataDir });
   host.signal("SIGSTOP");

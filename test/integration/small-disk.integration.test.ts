@@ -6,6 +6,7 @@ import path from "node:path";
 import { describe, test } from "node:test";
 import { Engine, EngineError } from "d-engine";
 import { temporaryDirectory } from "../support/temporary-directory.ts";
+import { firstIfShort } from "../support/depth.ts";
 
 const RECORD_STORES = ["segments", "sqlite"] as const;
 const DISK_MB = 64;
@@ -25,7 +26,7 @@ async function waitUntil(description: string, condition: () => boolean): Promise
   }
 }
 
-for (const recordStore of RECORD_STORES)
+for (const recordStore of firstIfShort(RECORD_STORES))
   describe(recordStore, () => {
     /** @guarantee slow-or-full-disks */
     test(

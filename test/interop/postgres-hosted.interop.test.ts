@@ -15,7 +15,7 @@ import { PostgresBucket } from "../../src/backup/buckets/postgres-bucket.ts";
 import { run } from "../../src/cli/test/run-cli.ts";
 import { Database } from "../../src/postgres/database.ts";
 import { MEMBER_TLS } from "../../src/transport/test/certificates.ts";
-import { IS_SHORT, unlessShort } from "../support/depth.ts";
+import { IS_SHORT, slowTest, unlessShort } from "../support/depth.ts";
 import { copyPackage } from "../support/edited-package.ts";
 import { repoPath } from "../support/paths.ts";
 import { PostgresProxy } from "../support/postgres-proxy.ts";
@@ -305,33 +305,37 @@ describe("on a hosted PostgreSQL database", { skip: WITHOUT_POSTGRES, concurrenc
       assert.notEqual(await readEpoch(standby), await readEpoch(server));
     });
 
-  test("the application's URL works with either driver, and a setting that cannot work is rejected with its remedy", async (context) => {
-    const { replicas, server, url } = await openHostedDatabase(context);
-    const check = async (parameters: string, library?: typeof Engine): Promise<void> => {
-      await (await replicas.open(`${url}?${parameters}`, { library })).close();
-    };
-    const rejects = (message: RegExp, parameters: string, library?: typeof Engine): Promise<void> =>
-      assert.rejects(check(parameters, library), { code: "INVALID_ARGUMENT", message });
-    for (const library of [onlyPg, onlyPostgresJs]) {
-      await check("schema=public&connection_limit=5&pgbouncer=true&prefix=a", library);
-      await rejects(/unrecognized configuration parameter.*remove it/, "options=-c%20unknown%3D1", library);
-      await rejects(/sslmode=disable/, "sslmode=require", library);
-      await rejects(/ENOENT/, "sslrootcert=missing.pem", library);
-    }
+  slowTest(
+    "the application's URL works with either driver, and a setting that cannot work is rejected with its remedy",
+    async (context) => {
+      const { replicas, server, url } = await openHostedDatabase(context);
+      const check = async (parameters: string, library?: typeof Engine): Promise<void> => {
+        await (await replicas.open(`${url}?${parameters}`, { library })).close();
+      };
+      const rejects = (message: RegExp, parameters: string, library?: typeof Engine): Promise<void> =>
+        assert.rejects(check(parameters, library), { code: "INVALID_ARGUMENT", message });
+      for (const library of [onlyPg, onlyPostgresJs]) {
+        await check("schema=public&connection_limit=5&pgbouncer=true&prefix=a", library);
+        await rejects(/unrecognized configuration parameter.*remove it/, "options=-c%20unknown%3D1", library);
+        await rejects(/sslmode=disable/, "sslmode=require", library);
+        await rejects(/ENOENT/, "sslrootcert=missing.pem", library);
+      }
 
-    await server.requireTls(MEMBER_TLS);
-    const ca = path.join(temporaryDirectory(), "ca.pem");
-    writeFileSync(ca, String(MEMBER_TLS.ca));
-    for (const library of [onlyPg, onlyPostgresJs, undefined]) {
-      await rejects(/add sslmode=require/, "", library);
-      await rejects(/certificate.*add sslrootcert=FILE/, "sslmode=verify-full", library);
-      await check(`sslmode=verify-full&sslrootcert=${encodeURIComponent(ca)}`, library);
-    }
-    // postgres.js would accept the certificate that pg rejects, so it must not get a second try.
-    for (const library of [onlyPg, undefined]) await rejects(/CA certificate.*add sslrootcert=FILE/, "sslmode=require", library);
-    await check("sslmode=require", onlyPostgresJs);
-    await replicas.open(new pg.Pool({ connectionString: url, ssl: { ca: String(MEMBER_TLS.ca) } }));
-  });
+      await server.requireTls(MEMBER_TLS);
+      const ca = path.join(temporaryDirectory(), "ca.pem");
+      writeFileSync(ca, String(MEMBER_TLS.ca));
+      for (const library of [onlyPg, onlyPostgresJs, undefined]) {
+        await rejects(/add sslmode=require/, "", library);
+        await rejects(/certificate.*add sslrootcert=FILE/, "sslmode=verify-full", library);
+        await check(`sslmode=verify-full&sslrootcert=${encodeURIComponent(ca)}`, library);
+      }
+      // postgres.js would accept the certificate that pg rejects, so it must not get a second try.
+      for (const library of [onlyPg, undefined])
+        await rejects(/CA certificate.*add sslrootcert=FILE/, "sslmode=require", library);
+      await check("sslmode=require", onlyPostgresJs);
+      await replicas.open(new pg.Pool({ connectionString: url, ssl: { ca: String(MEMBER_TLS.ca) } }));
+    },
+  );
 });
 
 // It runs alone. Other tests delay the proxy, and a replica hedges an attempt to connect that seems to hang.

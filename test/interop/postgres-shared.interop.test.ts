@@ -5,7 +5,7 @@ import { describe, test, type TestContext } from "node:test";
 import { run as runCli } from "../../src/cli/test/run-cli.ts";
 import { freePorts } from "../../src/host/network/node-free-ports.ts";
 import { createPostgresStore } from "../../src/postgres.ts";
-import { unlessShort } from "../support/depth.ts";
+import { slowTest, unlessShort } from "../support/depth.ts";
 import { PostgresProxy } from "../support/postgres-proxy.ts";
 import { openHostedDatabase, poll, untilRedundant, warningsOf } from "../support/postgres-replicas.ts";
 import { POSTGRES_PASSWORD, postgresUrl, WITHOUT_POSTGRES, type PostgresServer } from "../support/postgres.ts";
@@ -44,7 +44,7 @@ async function checkDeployment(url: string, key: string, backupUrl = url): Promi
 }
 
 describe("in a shared PostgreSQL database", { skip: WITHOUT_POSTGRES, concurrency: 4 }, () => {
-  test("a replica with another search path or tableSchema joins the same cluster", async (context) => {
+  slowTest("a replica with another search path or tableSchema joins the same cluster", async (context) => {
     const { replicas, server, url } = await openHostedDatabase(context);
     const first = await replicas.open(url);
     await server.query("CREATE SCHEMA shop AUTHORIZATION app; ALTER ROLE app SET search_path TO shop");
@@ -96,7 +96,7 @@ describe("in a shared PostgreSQL database", { skip: WITHOUT_POSTGRES, concurrenc
       assert.deepEqual(await schemasOf(server), ["d_engine"]);
     });
 
-  test("a replica does not guess between tables, or overlook one that it cannot read", async (context) => {
+  slowTest("a replica does not guess between tables, or overlook one that it cannot read", async (context) => {
     const { replicas, server, url, queryAsApp } = await openHostedDatabase(context);
     await (await replicas.open(`${server.url}?tableSchema=public`)).close();
     await assert.rejects(replicas.open(url), { code: "INVALID_ARGUMENT", message: /cannot read "public".*set tableSchema/ });
@@ -107,17 +107,20 @@ describe("in a shared PostgreSQL database", { skip: WITHOUT_POSTGRES, concurrenc
     assert.deepEqual(await schemasOf(server), ["clone", "public"]);
   });
 
-  test("a replica does not prefer the default table to one that an earlier version has filled after a rollback", async (context) => {
-    const { replicas, url, queryAsApp } = await openHostedDatabase(context);
-    await (await replicas.open(url)).close();
-    await queryAsApp(`CREATE TABLE public.d_engine_objects (LIKE d_engine.d_engine_objects INCLUDING ALL);
+  slowTest(
+    "a replica does not prefer the default table to one that an earlier version has filled after a rollback",
+    async (context) => {
+      const { replicas, url, queryAsApp } = await openHostedDatabase(context);
+      await (await replicas.open(url)).close();
+      await queryAsApp(`CREATE TABLE public.d_engine_objects (LIKE d_engine.d_engine_objects INCLUDING ALL);
       INSERT INTO public.d_engine_objects TABLE d_engine.d_engine_objects`);
-    const message = /several tables.*\(d_engine\..*"public".*set tableSchema/;
-    await assert.rejects(replicas.open(url), { code: "INVALID_ARGUMENT", message });
-    await (await replicas.open(`${url}?tableSchema=d_engine`)).close();
-    await queryAsApp("DELETE FROM public.d_engine_objects WHERE prefix = ''");
-    await replicas.open(url);
-  });
+      const message = /several tables.*\(d_engine\..*"public".*set tableSchema/;
+      await assert.rejects(replicas.open(url), { code: "INVALID_ARGUMENT", message });
+      await (await replicas.open(`${url}?tableSchema=d_engine`)).close();
+      await queryAsApp("DELETE FROM public.d_engine_objects WHERE prefix = ''");
+      await replicas.open(url);
+    },
+  );
 
   test("a table that another role has created in its own schema is not used", async (context) => {
     const { replicas, server, url } = await openHostedDatabase(context);
@@ -152,7 +155,7 @@ describe("in a shared PostgreSQL database", { skip: WITHOUT_POSTGRES, concurrenc
     assert.ok(continued.fencingToken < Date.now() * 1_000, "a recovery has left the revision ahead of the clock");
   });
 
-  test("a replica with its own keys on a copy of the database names the remedy, which works", async (context) => {
+  slowTest("a replica with its own keys on a copy of the database names the remedy, which works", async (context) => {
     const { replicas, server, url } = await openHostedDatabase(context);
     const production = await replicas.open(url, { backup: { url, ...PRODUCTION_KEYS }, joinKey: PRODUCTION_KEYS.encryptionKey });
     const ofRunning = await fork(context, server);

@@ -18,6 +18,7 @@ import { Replicas, untilRedundant } from "../support/postgres-replicas.ts";
 import { POSTGRES_PASSWORD, PostgresServer, postgresUrl, WITHOUT_POSTGRES } from "../support/postgres.ts";
 import { temporaryDirectory } from "../support/temporary-directory.ts";
 import { readText } from "../support/paths.ts";
+import { slowTest } from "../support/depth.ts";
 
 async function createDeployment(context: TestContext) {
   const replicas = new Replicas(context, "old");
@@ -74,7 +75,7 @@ describe("with PostgreSQL", { skip: WITHOUT_POSTGRES, concurrency: 3 }, () => {
     await b.put("k", "3");
   });
 
-  test("a crash of the database is no failover, so a survivor continues when it is back", async (context) => {
+  slowTest("a crash of the database is no failover, so a survivor continues when it is back", async (context) => {
     const { replicas, primary, openPair } = await createDeployment(context);
     const [a, b] = await openPair();
     await primary.kill();
@@ -99,7 +100,7 @@ describe("with PostgreSQL", { skip: WITHOUT_POSTGRES, concurrency: 3 }, () => {
   });
 
   /** @guarantee tasks */
-  test("a task does not repeat a run of a cluster that a failover has erased", async (context) => {
+  slowTest("a task does not repeat a run of a cluster that a failover has erased", async (context) => {
     const { replicas, primary, fork } = await createDeployment(context);
     const runs: number[] = [];
     const runTask = async ({ url }: PostgresServer): Promise<void> => {
@@ -115,7 +116,7 @@ describe("with PostgreSQL", { skip: WITHOUT_POSTGRES, concurrency: 3 }, () => {
     assert.equal(new Set(runs).size, runs.length);
   });
 
-  test("the backup replaces the increments that a failover has lost at once", async (context) => {
+  slowTest("the backup replaces the increments that a failover has lost at once", async (context) => {
     const { replicas, primary, routes, fork } = await createDeployment(context);
     const engine = await replicas.open(routes[0].url, { backup: { url: routes[0].url, intervalMs: 10 } });
     const countObjects = async (): Promise<number> => (await primary.query("SELECT FROM d_engine.d_engine_objects")).length;
@@ -188,7 +189,7 @@ describe("with PostgreSQL", { skip: WITHOUT_POSTGRES, concurrency: 3 }, () => {
     await assert.rejects(restore(standby.url), asStandby);
   });
 
-  test("retention keeps the table bounded, and prefixes separate deployments", async (context) => {
+  slowTest("retention keeps the table bounded, and prefixes separate deployments", async (context) => {
     const { replicas, primary } = await createDeployment(context);
     const url = `${primary.url}?prefix=staging`;
     const other = await replicas.open(primary.url);

@@ -18,6 +18,7 @@ import { NodeProcess } from "../support/process-cluster.ts";
 import { CURRENT, PREVIOUS, RC4, WITHOUT_RELEASES, type Release } from "../support/releases.ts";
 import { temporaryDirectory } from "../support/temporary-directory.ts";
 import type { DataCommand } from "./release-data-process.ts";
+import { unlessShort } from "../support/depth.ts";
 
 const OPTIONS = { timeout: 300_000, skip: WITHOUT_RELEASES };
 const SECRET = "a-key-of-a-test-which-protects-nothing";
@@ -52,11 +53,13 @@ const BACKENDS = { segments: () => undefined, sqlite: () => "sqlite" as const, m
 
 for (const [writer, reader, backend, ending] of [
   [RC4, CURRENT, "segments", "close"],
-  [RC4, CURRENT, "module", "close"],
   [RC4, CURRENT, "module", "kill"],
-  [PREVIOUS, CURRENT, "segments", "close"],
   [PREVIOUS, CURRENT, "sqlite", "kill"],
-  [PREVIOUS, CURRENT, "module", "close"],
+  ...unlessShort([
+    [RC4, CURRENT, "module", "close"],
+    [PREVIOUS, CURRENT, "segments", "close"],
+    [PREVIOUS, CURRENT, "module", "close"],
+  ] as const),
 ] as const) {
   test(`${reader.name} opens the directory of ${writer.name} on ${backend}, after a ${ending}`, OPTIONS, async (context) => {
     const options = { dataDir: temporaryDirectory(), recordStore: BACKENDS[backend]() };

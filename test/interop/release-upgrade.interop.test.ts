@@ -235,12 +235,14 @@ test("three members upgrade under load, through kills and a rollback, and their 
   const [first, second] = options as readonly [EngineOptions, EngineOptions];
   await deployment.start(PREVIOUS, ...options);
   await deployment.replace(first, "close", CURRENT);
-  await deployment.rotateLeader();
-  await deployment.replace(second, "kill", CURRENT);
+  if (!IS_SHORT) {
+    await deployment.rotateLeader();
+    await deployment.replace(second, "kill", CURRENT);
+  }
   // The previous release then replays a log that this build has written, and applied as the leader.
   await deployment.lead(first);
   await deployment.replace(first, "kill", PREVIOUS);
-  await deployment.replace(second, "close", PREVIOUS);
+  if (!IS_SHORT) await deployment.replace(second, "close", PREVIOUS);
   await deployment.compareHashes();
   for (const member of options) await deployment.replace(member, "close", CURRENT);
   await deployment.finish();

@@ -6,7 +6,7 @@ import { test } from "node:test";
 import type { FeatureLevelState } from "d-engine";
 import { FEATURE_LEVEL } from "../../src/core/feature-levels.ts";
 import { until } from "../../src/host/test/until.ts";
-import { IS_SHORT } from "../support/depth.ts";
+import { IS_SHORT, slowTest } from "../support/depth.ts";
 import { CURRENT, PREVIOUS, RC4, WITHOUT_RELEASES } from "../support/releases.ts";
 import { variablesOf, WritingCluster, type Node } from "./writing-cluster.ts";
 
@@ -56,7 +56,7 @@ test("members of 1.0.0-rc.4 and of this build never serve together, and the erro
   assert.equal(new Set((await Promise.all(hashes)).map((result) => (result as { hash: number }).hash)).size, 1);
 });
 
-test(
+slowTest(
   "under a leader that joined later, a node of the previous release joins, and one of 1.0.0-rc.4 does not",
   OPTIONS,
   async (context) => {

@@ -4,6 +4,7 @@ import { clientSuite } from "../../src/client/test/client-suite.ts";
 import { startServed } from "../../src/server/test/wire.ts";
 import { connectForTest } from "../../src/remote/test/clients.ts";
 import { APP_CREDENTIALS, ROOT_CREDENTIALS, startServerWithUsers } from "../../src/remote/test/users.ts";
+import { sampleIfShort } from "../support/depth.ts";
 
 const LONG_TIMEOUTS = { connectTimeoutMs: 10_000, timeoutMs: 30_000 };
 
@@ -29,7 +30,7 @@ const ROOT_ONLY_CASES: readonly string[] = [
 ];
 
 describe("connect() to this package's server, as a user with auth enabled", { concurrency: 4 }, () => {
-  for (const { name, run } of clientSuite) {
+  for (const { name, run } of sampleIfShort(clientSuite)) {
     test(name, { timeout: 60_000 }, async (context) => {
       const { address } = await startServerWithUsers(context, { all: true });
       const auth = ROOT_ONLY_CASES.some((prefix) => name.startsWith(prefix)) ? ROOT_CREDENTIALS : APP_CREDENTIALS;

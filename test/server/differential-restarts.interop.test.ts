@@ -17,7 +17,7 @@ import { generateStepsWithFaults, type Step } from "../../src/server/test/differ
 import { bytes, isInstalled, WireClient } from "../../src/server/test/wire.ts";
 import { listenTo } from "../../src/rpc/test/streams.ts";
 import { until } from "../../src/host/test/until.ts";
-import { seeds } from "../support/depth.ts";
+import { firstIfShort, seeds } from "../support/depth.ts";
 
 const SKIP = isInstalled("etcd") ? false : "etcd is not installed";
 const STEPS = 120;
@@ -28,7 +28,7 @@ const TOPOLOGIES: readonly (readonly [description: string, members: number])[] =
   ["three members that change leaders and are stopped, killed and restarted", 3],
 ];
 
-for (const [description, members] of TOPOLOGIES) {
+for (const [description, members] of firstIfShort(TOPOLOGIES)) {
   for (const seed of seeds(1)) {
     /** @guarantee etcd-clients */
     void test(

@@ -14,6 +14,11 @@ const SPLIT_BRAIN = /issued twice|was lost/;
 
 testScenarios(SCENARIOS, {
   slow: [
+    "a voter that returns after",
+    "newcomers of a bad version",
+    "survivors rejoin by themselves",
+    "a replica that only dials follows",
+    "a bucket outage stops a cluster",
     "a new leader does not leave the quorum",
     "replicas that never close",
     "a silent voter",

@@ -7,7 +7,7 @@ import type { SwarmProfile } from "./fault-plan.ts";
 import { buildSimulator } from "./mutants/mutant-bundle.ts";
 import { BACKUPS, CROWDED, PRUNED_BACKUPS } from "./profiles.ts";
 import { simulate } from "./simulation.ts";
-import { firstIfShort, unlessShort } from "../support/depth.ts";
+import { firstIfShort, slowTest, unlessShort } from "../support/depth.ts";
 
 const SEEDS = firstIfShort([1, 2, 3, 4, 5, 6]);
 /** Simulated clients' writes do not share log entries, but keys that expire together do. */
@@ -54,7 +54,7 @@ test("uploads that overlap because an old and a new leader both wrote them resto
 });
 
 /** @guarantee continuous-backup */
-test("after any pruning, every revision in the retention period can be restored", async () => {
+slowTest("after any pruning, every revision in the retention period can be restored", async () => {
   for (const seed of SEEDS) await simulate({ seed, profile: PRUNED_BACKUPS });
 });
 

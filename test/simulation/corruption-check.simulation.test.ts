@@ -8,6 +8,7 @@ import { recordsOf } from "../../src/core/kv/unversioned/unversioned-store.ts";
 import { CORRUPTION_CHECKS } from "./profiles.ts";
 import { buildSimulator } from "./mutants/mutant-bundle.ts";
 import { FaultyCluster, type FaultyNode } from "../../src/testing/test/faulty-cluster.ts";
+import { firstIfShort, slowTest } from "../support/depth.ts";
 
 const CHECK_MS = 5_000;
 const CORRUPT = { code: "UNAVAILABLE", details: { reason: "corrupt" } };
@@ -116,7 +117,7 @@ test("a diverged member is detected, serves none of its data, and is repaired on
   await fixture.callOn(other, (engine) => engine.cluster.repair(follower.engine!.memberId));
 });
 
-for (const isBusy of [false, true]) {
+for (const isBusy of firstIfShort([false, true])) {
   /** @guarantee identical-members */
   test(`a member whose jobs differ is detected and repaired at an unchanged revision ${isBusy ? "while busy" : "while idle"}`, async () => {
     const fixture = new CheckedCluster();
@@ -204,7 +205,7 @@ test("a watch on a diverged member waits, and continues once the member is repai
 });
 
 /** @guarantee identical-members */
-test("members that are repeatedly repaired while others fail lose nothing and uphold every invariant", async () => {
+slowTest("members that are repeatedly repaired while others fail lose nothing and uphold every invariant", async () => {
   // Their data is actually correct, so the observer can keep comparing it.
   const { simulate, close } = await buildSimulator([
     {

@@ -9,6 +9,8 @@ const GENERATION = "discovery/startup/next-generation.ts";
 
 testScenarios(SCENARIOS, {
   slow: [
+    "abandoning a cluster issues",
+    "groups with disjoint DNS",
     "replicas scale from 1 to 5, 2, 0 and 3 with DNS and a backup",
     "all replicas crash and come back with their disks at new",
     "a rolling deployment with DNS",

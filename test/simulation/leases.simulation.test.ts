@@ -5,24 +5,27 @@ import { CROWDED, FAILOVERS, RESTARTS } from "./profiles.ts";
 import { ObservedCluster } from "./observed-cluster.ts";
 import { simulate } from "./simulation.ts";
 import type { FaultyCluster, FaultyNode } from "../../src/testing/test/faulty-cluster.ts";
-import { seeds } from "../support/depth.ts";
+import { seeds, slowTest } from "../support/depth.ts";
 
 /** @guarantee expiry */
-test("with a leader lost every second for ten minutes, kept-alive leases survive and others expire on time", async (context) => {
-  // A 5 s lease may outlive its TTL by 100 ms per failover during its life, plus any leaderless
-  // time at its end.
-  const { leaseGuarantees } = FAILOVERS;
-  assert.deepEqual(leaseGuarantees, { maxLateMs: 1_000, keepAliveHolds: true });
-  const result = await simulate({
-    seed: 1,
-    profile: { ...FAILOVERS, faultsMs: 600_000, workload: { ...CROWDED, clientsPerNode: 1, thinkMs: 500, timeoutMs: 5_000 } },
-  });
-  const failovers = Object.entries(result.faults)
-    .filter(([kind]) => kind === "isolateLeader" || kind === "pauseLeader")
-    .reduce((sum, [, count]) => sum + count, 0);
-  context.diagnostic(`${failovers} leaders lost in ${Math.round(result.simulatedMs / 1_000)} s`);
-  assert.ok(failovers > 400);
-});
+slowTest(
+  "with a leader lost every second for ten minutes, kept-alive leases survive and others expire on time",
+  async (context) => {
+    // A 5 s lease may outlive its TTL by 100 ms per failover during its life, plus any leaderless
+    // time at its end.
+    const { leaseGuarantees } = FAILOVERS;
+    assert.deepEqual(leaseGuarantees, { maxLateMs: 1_000, keepAliveHolds: true });
+    const result = await simulate({
+      seed: 1,
+      profile: { ...FAILOVERS, faultsMs: 600_000, workload: { ...CROWDED, clientsPerNode: 1, thinkMs: 500, timeoutMs: 5_000 } },
+    });
+    const failovers = Object.entries(result.faults)
+      .filter(([kind]) => kind === "isolateLeader" || kind === "pauseLeader")
+      .reduce((sum, [, count]) => sum + count, 0);
+    context.diagnostic(`${failovers} leaders lost in ${Math.round(result.simulatedMs / 1_000)} s`);
+    assert.ok(failovers > 400);
+  },
+);
 
 /** @guarantee expiry */
 test("if a single member restarts every second, unrenewed leases expire on time and no lease expires early", async () => {

@@ -1,10 +1,10 @@
 /** Fences, timers, effects and callers without a copy under faults, and the mutants that the model must detect. */
 import { test } from "node:test";
-import { IS_SHORT, seeds } from "../support/depth.ts";
+import { firstIfShort, seeds } from "../support/depth.ts";
 import { SCENARIOS } from "./machine-action-scenarios.ts";
 import { testMutants } from "./scenario-tests.ts";
 
-for (const [faults, run] of Object.entries(SCENARIOS).slice(0, IS_SHORT ? 2 : undefined))
+for (const [faults, run] of firstIfShort(Object.entries(SCENARIOS)))
   for (const seed of seeds(1))
     /** @guarantee machine-fences */
     test(`fences, timers and effects agree with their model: ${faults}, seed ${seed}`, () => run(seed));

@@ -1,11 +1,11 @@
 /** State machines under faults and deployments, and the mutants that the checks must detect. */
 import { test } from "node:test";
-import { seeds } from "../support/depth.ts";
+import { firstIfShort, seeds } from "../support/depth.ts";
 import { SCENARIOS } from "./machine-scenarios.ts";
 import { SCENARIOS as STATE_SCENARIOS } from "./machine-state-scenarios.ts";
 import { testMutants, testScenarios } from "./scenario-tests.ts";
 
-for (const [faults, run] of Object.entries(SCENARIOS))
+for (const [faults, run] of firstIfShort(Object.entries(SCENARIOS)))
   for (const seed of seeds(1))
     /** @guarantee state-machines */
     test(`commands and queries are linearizable through faults, snapshots and changes of version: ${faults}, seed ${seed}`, () =>

@@ -3,6 +3,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { ObservedCluster } from "./observed-cluster.ts";
 import type { FaultyCluster, FaultyNode } from "../../src/testing/test/faulty-cluster.ts";
+import { slowTest } from "../support/depth.ts";
 
 /** Starts a cluster with the given member priorities, and counts leader changes. */
 async function start(
@@ -37,7 +38,7 @@ test("the highest-priority voter leads, and regains leadership after an outage",
 });
 
 /** @guarantee availability */
-test("leadership does not flap if the highest-priority voter cannot keep it", async () => {
+slowTest("leadership does not flap if the highest-priority voter cannot keep it", async () => {
   const { cluster, leader, terms } = await start([0, 0, 5]);
   assert.equal(leader(), "n3");
   const n3: FaultyNode = cluster.node("n3");

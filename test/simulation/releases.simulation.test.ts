@@ -6,7 +6,7 @@ import { testMutants, testScenarios } from "./scenario-tests.ts";
 const PAIRING = "node/membership/discovery/release-pairing.ts";
 const RELEASES = "node/membership/discovery/release-overlap.ts";
 
-testScenarios(SCENARIOS, { slow: ["a release that has no name", "a failed rollout", "scaling up"] });
+testScenarios(SCENARIOS, { slow: ["overlapping releases keep", "a release that has no name", "a failed rollout", "scaling up"] });
 
 testMutants("test/simulation/release-scenarios.ts", [
   ["names are ignored", "a named release", /no progress/, [RELEASES, "releases.length > 1", "false"]],

@@ -15,7 +15,7 @@ import { simulate, type BackupWithModel } from "./bootstrap-simulation.ts";
 import { buildSimulator } from "./mutants/mutant-bundle.ts";
 import { simulate as simulateStart } from "./start-revision-simulation.ts";
 import { FaultyCluster, type FaultyNode } from "../../src/testing/test/faulty-cluster.ts";
-import { seeds, unlessShort } from "../support/depth.ts";
+import { firstIfShort, seeds, unlessShort } from "../support/depth.ts";
 
 /** Takes a backup under faults, and returns it with its cluster's model. */
 async function takeBackup(seed: number, store: "segments" | "memory"): Promise<BackupWithModel> {
@@ -92,7 +92,7 @@ async function* toChunks(bytes: Uint8Array): AsyncGenerator<Uint8Array> {
   for (let offset = 0; offset < bytes.byteLength; offset += 10_000) yield bytes.subarray(offset, offset + 10_000);
 }
 
-for (const store of ["segments", "memory"] as const) {
+for (const store of firstIfShort(["segments", "memory"] as const)) {
   /** @guarantee snapshots */
   test(`a new cluster starts with a backup's data even if it loses disks meanwhile, with the store ${store}`, async (context) => {
     for (let seed = 1; seed <= 3; seed++) {

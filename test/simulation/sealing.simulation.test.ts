@@ -197,7 +197,7 @@ const MUTANTS = [
   ],
 ] as const;
 
-testScenarios(SCENARIOS);
+testScenarios(SCENARIOS, { slow: ["the disk that sealed a cluster repairs", "five seconds are enough"] });
 
 testMutants(
   "test/simulation/sealing-scenarios.ts",

@@ -9,7 +9,7 @@ import { simulate as simulateNodes } from "./simulation.ts";
 import type { SwarmProfile } from "./fault-plan.ts";
 import { buildSimulator, type Edit } from "./mutants/mutant-bundle.ts";
 import { simulate, type SimulateSessions } from "./session-simulation.ts";
-import { unlessShort } from "../support/depth.ts";
+import { firstIfShort, slowTest, unlessShort } from "../support/depth.ts";
 
 /** Forces many snapshots: followers miss many entries, and logs are discarded early. */
 const SNAPSHOTS: SwarmProfile = {
@@ -78,35 +78,38 @@ const OVERTAKEN: SwarmProfile = {
   workload: { ...CROWDED, clientsPerNode: 3, writeShare: 0.8, timeoutMs: 5_000 },
 };
 
-for (const seed of [1, 2, 4]) {
+for (const seed of firstIfShort([1, 2, 4])) {
   test(`a node's writes are applied once even if overtaken by a snapshot with their results: seed ${seed}`, async () => {
     await simulateNodes({ seed, profile: OVERTAKEN });
   });
 }
 
-test("the simulation detects the mutant: a write overtaken by a snapshot is retried with different sequence numbers", async (context) => {
-  const edits = [
-    {
-      file: "node/consensus/proposals.ts",
-      find: "        batch.mayHaveApplied = true;\n",
-      replace: "        batch.sequenceRange = undefined;\n",
-    },
-  ];
-  const { simulate: simulateMutant, close } = await buildSimulator(edits);
-  try {
-    for (let seed = 1; seed <= 10; seed++) {
-      try {
-        await simulateMutant({ seed, profile: OVERTAKEN });
-      } catch (error) {
-        context.diagnostic(`seed ${seed}: ${String(error).split("\n", 1)[0]}`);
-        return;
+slowTest(
+  "the simulation detects the mutant: a write overtaken by a snapshot is retried with different sequence numbers",
+  async (context) => {
+    const edits = [
+      {
+        file: "node/consensus/proposals.ts",
+        find: "        batch.mayHaveApplied = true;\n",
+        replace: "        batch.sequenceRange = undefined;\n",
+      },
+    ];
+    const { simulate: simulateMutant, close } = await buildSimulator(edits);
+    try {
+      for (let seed = 1; seed <= 10; seed++) {
+        try {
+          await simulateMutant({ seed, profile: OVERTAKEN });
+        } catch (error) {
+          context.diagnostic(`seed ${seed}: ${String(error).split("\n", 1)[0]}`);
+          return;
+        }
       }
+      assert.fail("not detected in 10 seeds");
+    } finally {
+      await close();
     }
-    assert.fail("not detected in 10 seeds");
-  } finally {
-    await close();
-  }
-});
+  },
+);
 
 for (const { name, edits, profile } of unlessShort(MUTANTS)) {
   test(`the session simulation detects the mutant: ${name}`, async (context) => {

@@ -4,7 +4,7 @@ import { test } from "node:test";
 import type { SwarmProfile } from "./fault-plan.ts";
 import { WEB_SESSION_PAIRS, WEB_SESSIONS } from "./profiles.ts";
 import { simulate } from "./simulation.ts";
-import { IS_SHORT, seeds } from "../support/depth.ts";
+import { firstIfShort, IS_SHORT, seeds } from "../support/depth.ts";
 
 const CLUSTERS: Readonly<Record<string, SwarmProfile>> = {
   "a pair": WEB_SESSION_PAIRS,
@@ -19,7 +19,7 @@ const CLUSTERS: Readonly<Record<string, SwarmProfile>> = {
   },
 };
 
-for (const [name, profile] of Object.entries(CLUSTERS)) {
+for (const [name, profile] of firstIfShort(Object.entries(CLUSTERS))) {
   /** @guarantee sessions */
   test(`no read misses an acknowledged save or logout, with ${name}`, async (context) => {
     const totals = { sessionWrites: 0, sessionReads: 0, localSessionReads: 0, copyReads: 0 };

@@ -1,4 +1,5 @@
 /** How much work a randomized test does, as chosen by the `--depth` and `--seeds` options of `npm test`. */
+import { test } from "node:test";
 
 // oxlint-disable-next-line no-restricted-globals, node/no-process-env -- only tests import this file
 const { D_ENGINE_TEST_DEPTH = "2", D_ENGINE_TEST_SEEDS } = process.env;
@@ -12,8 +13,14 @@ export const IS_SHORT: boolean = DEPTH === 1;
 /** Returns the cases that the short form leaves out, such as slow mutants, which check the tests and not the product. */
 export const unlessShort = <T>(cases: readonly T[]): readonly T[] => (IS_SHORT ? [] : cases);
 
+/** Declares a test that the short form leaves out. Another test in the merge check must cover its feature. */
+export const slowTest = (IS_SHORT ? () => Promise.resolve() : test) as typeof test;
+
 /** Returns all cases, or only the first in the short form. */
 export const firstIfShort = <T>(cases: readonly T[]): readonly T[] => (IS_SHORT ? cases.slice(0, 1) : cases);
+
+/** Returns all cases, or every fourth in the short form, for a suite that the merge check runs whole in another setup. */
+export const sampleIfShort = <T>(cases: readonly T[]): readonly T[] => cases.filter((_, at) => !IS_SHORT || at % 4 === 0);
 
 const [FIRST_SEED, LAST_SEED = FIRST_SEED] = D_ENGINE_TEST_SEEDS?.split("-").map(Number) ?? [];
 

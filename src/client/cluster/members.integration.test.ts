@@ -12,6 +12,7 @@ import { Engine, type EngineOptions, type LogRecord } from "../../index.ts";
 import { MEMBER_TLS } from "../../transport/test/certificates.ts";
 import { freePorts } from "../../host/network/node-free-ports.ts";
 import { temporaryDirectory } from "../../../test/support/temporary-directory.ts";
+import { slowTest } from "../../../test/support/depth.ts";
 
 const root = temporaryDirectory();
 let directories = 0;
@@ -293,7 +294,7 @@ test("a machine with another address replaces a dead member of the same name", a
   assert.equal((await replacement.get("k", { timeoutMs: 60_000 }))?.text(), "v");
 });
 
-test("a member that lost its disk rejoins even if half of the bootstrap list is gone", async (context) => {
+slowTest("a member that lost its disk rejoins even if half of the bootstrap list is gone", async (context) => {
   const names = ["a", "b", "c", "d"];
   const ports = await freePorts(names.length);
   const bootstrap = Object.fromEntries(names.map((name, i) => [name, `127.0.0.1:${ports[i]}`]));
@@ -414,7 +415,7 @@ test("a member that moves announces its new address, and an operator can also up
 });
 
 /** @guarantee availability */
-test("members that all move simultaneously find each other given one new address", async (context) => {
+slowTest("members that all move simultaneously find each other given one new address", async (context) => {
   const ports = (await freePorts(6)) as [number, number, number, number, number, number];
   const names = ["a", "b", "c"];
   const addressOf = (i: number): string => `127.0.0.1:${ports[i]}`;
@@ -435,7 +436,7 @@ test("members that all move simultaneously find each other given one new address
 });
 
 /** @guarantee availability */
-test("members that swap addresses find each other again", async (context) => {
+slowTest("members that swap addresses find each other again", async (context) => {
   const ports = (await freePorts(3)) as [number, number, number];
   const names = ["a", "b", "c"];
   const addressOf = (i: number): string => `127.0.0.1:${ports[i]}`;
@@ -467,7 +468,7 @@ test("two nodes that join concurrently under one name do not both become members
 });
 
 /** @guarantee wiped-voters */
-test("a removed member rejoins with its old directory, and its files are kept", async (context) => {
+slowTest("a removed member rejoins with its old directory, and its files are kept", async (context) => {
   const ports = (await freePorts(3)) as [number, number, number];
   const names = ["a", "b", "c"];
   const bootstrap = Object.fromEntries(names.map((name, i) => [name, `127.0.0.1:${ports[i]}`]));
@@ -533,7 +534,7 @@ test("joining from outside loopback requires the join key", async (context) => {
   assert.equal(await roles(first), "learner voter");
 });
 
-test("a member rejects a join that leads to another cluster, but restarts with one that leads nowhere", async (context) => {
+slowTest("a member rejects a join that leads to another cluster, but restarts with one that leads nowhere", async (context) => {
   const [first, second, other, gone] = (await freePorts(4)) as [number, number, number, number];
   await Promise.all([open(context, first), open(context, other)]);
   const member = { dataDir: path.join(root, "joined"), name: "joined" };

@@ -4,7 +4,7 @@ import { test } from "node:test";
 import { WITHOUT_POSTGRES } from "../../support/postgres.ts";
 import { runRound } from "./round.ts";
 import { formatRound } from "./rounds.ts";
-import { IS_SHORT, seeds } from "../../support/depth.ts";
+import { firstIfShort, seeds } from "../../support/depth.ts";
 
 /** A promotion in each situation. The short form has two of them. */
 const SEEDS = [12, 1, 6, 7];
@@ -17,5 +17,5 @@ test("a pair loses nothing while its database fails over", { concurrency: 2, ski
       assert.ok(result.violations.length === 0, formatRound(result));
       assert.ok(result.operations > 0 && result.holds > 0);
     });
-  await Promise.all(seeds(IS_SHORT ? SEEDS.slice(0, 2) : SEEDS).map(check));
+  await Promise.all(seeds(firstIfShort(SEEDS)).map(check));
 });

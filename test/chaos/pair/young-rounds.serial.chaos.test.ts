@@ -2,7 +2,7 @@
 /** A few rounds of `npm run chaos -- --pair --young`. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { seeds } from "../../support/depth.ts";
+import { firstIfShort, seeds } from "../../support/depth.ts";
 import { WITHOUT_POSTGRES } from "../../support/postgres.ts";
 import { runRound } from "./round.ts";
 import { formatRound } from "./rounds.ts";
@@ -17,6 +17,6 @@ test(
         assert.ok(result.violations.length === 0, formatRound(result));
         assert.ok(result.operations > 0 && result.holds > 0);
       });
-    await Promise.all(seeds([2, 3]).map(check));
+    await Promise.all(seeds(firstIfShort([2, 3])).map(check));
   },
 );

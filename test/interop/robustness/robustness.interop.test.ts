@@ -21,8 +21,8 @@ import { Driver, DRIVER_PATH, type Outcome, type Verdict } from "./driver.ts";
 import { persistedRequests } from "./persisted-requests.ts";
 import { SCHEDULES, type Mutant, type Schedule } from "./schedules.ts";
 
-/** The short form has only the targeted schedules. */
-const ROUNDS_PER_DEPTH = IS_SHORT ? 3 : 5;
+/** The short form has only the round that kills the leader. */
+const ROUNDS = seeds(IS_SHORT ? [2] : 5);
 /** On an overloaded machine, a mutant's wrong response may come too late, or an election may disturb its schedule. */
 const MUTANT_ATTEMPTS_MAX = 3;
 const WORKLOADS = ["EtcdPutDeleteLease", "Kubernetes", "EtcdPut", "KubernetesCreateDelete"];
@@ -115,7 +115,7 @@ async function assertCaught(context: TestContext, plan: RoundPlan, { find, repla
 }
 
 const options = { skip: DRIVER_PATH === undefined && "ETCD_ROBUSTNESS is not set", timeout: 600_000 };
-for (const plan of seeds(ROUNDS_PER_DEPTH).map(planRound)) {
+for (const plan of ROUNDS.map(planRound)) {
   const { seed, workload, schedule } = plan;
   const { name, mutant } = schedule;
   /** @guarantee etcd-clients */
