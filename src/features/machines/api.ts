@@ -239,7 +239,7 @@ export interface ExecuteOptions extends CallOptions {
 
 /** Safe to destructure. */
 export interface EffectContext extends Pick<QueueJobContext, "signal" | "disableRetries"> {
-  /** A UUID that is the same in every attempt, and never that of another effect of any machine. Pass it on as an idempotency key. */
+  /** A UUID that is the same in every attempt, and unique across machines. Pass it on as an idempotency key. */
   readonly effectId: string;
   /** Starts at 1. */
   readonly attempt: number;
