@@ -197,6 +197,18 @@ export const TRACK_RECORD: readonly Bug[] = [
     test: "a host record that cannot be read",
   },
   {
+    area: "Storage and replication",
+    bug: "A member that was restored from a copy of its disk could make its cluster lose an acknowledged write.",
+    file: "src/node/membership/identity/copied-member.simulation.test.ts",
+    test: "a member that is restored from a copy does not make its cluster lose a write",
+  },
+  {
+    area: "Storage and replication",
+    bug: "After a crash, a log that had been shortened opened with fewer writes.",
+    file: "test/integration/lost-files.integration.test.ts",
+    test: "a missing or shortened file never loses a write in silence",
+  },
+  {
     area: "Keys, watches and clients",
     bug: "A restarted member served an empty store to serializable reads.",
     foundBy: BLACK_BOX,
@@ -507,6 +519,12 @@ export const TRACK_RECORD: readonly Bug[] = [
     test: "a pending Engine.open keeps its process alive, whether or not anything awaits it",
   },
   {
+    area: "Discovery and backup",
+    bug: "If a regional bucket had named two winners, one could follow the other, and their data diverged unnoticed.",
+    file: "test/simulation/split-brain-scenarios.ts",
+    test: "the bucket decides between two winners that meet, and not their terms",
+  },
+  {
     area: "Locks and tasks",
     bug: "A member that had just started reported its running peers as dead.",
     foundBy: BLACK_BOX,
@@ -572,6 +590,12 @@ export const TRACK_RECORD: readonly Bug[] = [
     bug: "A task that threw an unusual value after `maxHoldMs` crashed the process.",
     file: "src/features/tasks/client/singleton.simulation.test.ts",
     test: "an unreadable name that is thrown after maxHoldMs",
+  },
+  {
+    area: "Locks and tasks",
+    bug: "A cluster with members of 1.0.0-rc.4 and of a later release could give one lock to two holders.",
+    file: "test/interop/upgrade.interop.test.ts",
+    test: "members of 1.0.0-rc.4 and of this build never serve together",
   },
   {
     area: "Queues and rate limits",
