@@ -9,7 +9,9 @@ const RUNS = "discovery/ledger/run-claim.ts";
 const TWINS = "node/membership/discovery/twins.ts";
 const SPLIT_BRAIN = /two clusters|two holders|issued twice|was lost|a twin is running/;
 
-testScenarios(SCENARIOS, { slow: ["a fresh copy that cannot reach", "a copy of a running replica joins"] });
+testScenarios(SCENARIOS, {
+  slow: ["a fresh copy that cannot reach its original takes nothing", "a copy of a running replica joins"],
+});
 
 testMutants("test/simulation/split-brain-scenarios.ts", [
   [

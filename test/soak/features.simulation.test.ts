@@ -7,9 +7,9 @@ import { test } from "node:test";
 import { buildSimulator, type Edit } from "../simulation/mutants/mutant-bundle.ts";
 import type { SoakGuarantee } from "../../src/features/test/soak-checker.ts";
 import { SOAK_FAULTS, simulate } from "../../src/features/test/soak-simulation.ts";
-import { firstSeed, IS_SHORT, scaled, unlessShort } from "../support/depth.ts";
+import { firstSeed, scaled, unlessShort } from "../support/depth.ts";
 
-const hours = (IS_SHORT ? 3 : scaled(6)) / 60;
+const hours = scaled(6) / 60;
 const seed = firstSeed(2);
 
 /**
