@@ -9,6 +9,7 @@ import type { Entry } from "../../core/raft/entry.ts";
 import { EngineError } from "../../errors.ts";
 import { SimulatedCrash, type SimOperation } from "../../testing/simulated/sim-file-system.ts";
 import { loadIdentity } from "../identity-file.ts";
+import { LOG_END_NAME } from "../log/log-end.ts";
 import type { Storage } from "../storage.ts";
 import {
   DIRECTORY,
@@ -419,7 +420,8 @@ describe("a fault at every single file operation", () => {
             if (fileSystem.counts[operation] - before <= after) return;
             const failure = await Promise.race([storage.failed, Promise.resolve(undefined)]);
             if (failure !== undefined) assert.equal(failure.code, errno === "EIO" ? "DISK_FAILED" : "NO_SPACE");
-            else assert.ok(errno === "ENOSPC", "EIO always fails the storage");
+            // That file is only a lower bound, so an error there loses nothing.
+            else if (errno === "EIO") assert.deepEqual([...fileSystem.failedPaths], [`${DIRECTORY}/${LOG_END_NAME}`]);
             await storage.close();
             if (after % 2 === 0) fileSystem.crash();
             else fileSystem.endProcess();

@@ -51,6 +51,8 @@ export class FaultyFileSystem extends SimFileSystem {
     syncDirectory: 0,
     read: 0,
   };
+  /** The files at which a scheduled fault has happened. */
+  readonly failedPaths: Set<string> = new Set();
   #faults: PlannedFault[] = [];
   /** The choices for the latest crash, and how many of each kind it has made. */
   #crash = { choices: {} as CrashChoices, entries: 0, sectors: 0 };
@@ -162,6 +164,7 @@ export class FaultyFileSystem extends SimFileSystem {
       if (fault.pathPart !== undefined && !path.includes(fault.pathPart)) continue;
       if (planned.skip-- > 0) continue;
       planned.remaining--;
+      this.failedPaths.add(path);
       throw new FileError({ operation, path, errno: fault.errno });
     }
   }
