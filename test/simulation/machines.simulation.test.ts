@@ -47,7 +47,7 @@ testMutants("test/simulation/machine-scenarios.ts", [
   [
     "a page of the log skips an entry",
     "crashes",
-    /replicas equal|exactly once/,
+    /replicas equal|exactly once|have diverged/,
     ["features/machines/state/log-machine.ts", "entries.at(-1)!.revision;", "entries.at(-1)!.revision + 1;"],
   ],
 ]);
