@@ -4,6 +4,7 @@
  */
 import assert from "node:assert/strict";
 import type { Client } from "../../src/client/client.ts";
+import { CHANNEL_POLL_MS } from "../../src/features/channels/limits.ts";
 import { SimClients } from "../../src/testing/simulated/sim-clients.ts";
 import { HEALTHY_LINK, type LinkFaults } from "../../src/testing/simulated/sim-network.ts";
 import { ChannelChecker } from "./checkers/channel-checker.ts";
@@ -227,7 +228,8 @@ export const SCENARIOS: Scenarios = {
   "a client that is cut off gets a gap when it is back": async (seed) => {
     const deployment = await ChannelDeployment.start(seed);
     deployment.isolate({ name: "c1" });
-    await deployment.advance(40_000);
+    // The gap for its failed poll must precede the messages, or it would cover their loss.
+    await deployment.advance(2 * CHANNEL_POLL_MS);
     await deployment.publishFor(200);
     assert.ok((await deployment.recover()) > 0);
   },
