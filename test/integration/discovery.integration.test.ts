@@ -246,37 +246,34 @@ test("a replica that lacks the sealed backup's encryption key is rejected", asyn
   await assert.rejects(open(1), { code: "INVALID_ARGUMENT", message: /no key was given.*D_ENGINE_BACKUP_ENCRYPTION_KEY/ });
 });
 
-slowTest(
-  "replicas that only dial wait for a cluster, reach each other, and survive the replacement of its voter",
-  async (context) => {
-    const { logs, open } = await createDeployment(context);
-    const peer = { listen: false, joinKey } as const;
-    const opening = Promise.all([open(0, { peer }), open(1, { peer })]);
-    await until(() => logs.some((line) => line.includes("a replica that only dials does not start one")));
-    const old = await open(2);
-    const [a, b] = await opening;
-    const exchange = async (): Promise<void> => {
-      await using subscription = b.channel("news").subscribe();
-      await subscription.ready();
-      await a.channel("news").publish("hello");
-      for await (const { kind } of subscription) if (kind === "message") return;
-    };
-    await exchange();
-    await assert.rejects(old.cluster.promote(a.memberId), /does not listen for peers/);
+test("replicas that only dial wait for a cluster, reach each other, and survive the replacement of its voter", async (context) => {
+  const { logs, open } = await createDeployment(context);
+  const peer = { listen: false, joinKey } as const;
+  const opening = Promise.all([open(0, { peer }), open(1, { peer })]);
+  await until(() => logs.some((line) => line.includes("a replica that only dials does not start one")));
+  const old = await open(2);
+  const [a, b] = await opening;
+  const exchange = async (): Promise<void> => {
+    await using subscription = b.channel("news").subscribe();
+    await subscription.ready();
+    await a.channel("news").publish("hello");
+    for await (const { kind } of subscription) if (kind === "message") return;
+  };
+  await exchange();
+  await assert.rejects(old.cluster.promote(a.memberId), /does not listen for peers/);
 
-    const next = await open(3);
-    await old.close();
-    await a.withLock("locks/a", () => a.put("k", "1"));
-    assert.equal((await b.get("k"))?.text(), "1");
-    await exchange();
-    await a.close();
-    await next.close();
-    assert.ok(logs.some((line) => line.startsWith("sealed the backup")));
-    await b.close();
-    assert.ok(!logs.some((line) => line.includes("failed to leave")), "the last one has waited for a leader until its deadline");
-    await assert.rejects(open(3, { peer }), { code: "INCOMPATIBLE", message: /listens for peers, but this node only dials/ });
-  },
-);
+  const next = await open(3);
+  await old.close();
+  await a.withLock("locks/a", () => a.put("k", "1"));
+  assert.equal((await b.get("k"))?.text(), "1");
+  await exchange();
+  await a.close();
+  await next.close();
+  assert.ok(logs.some((line) => line.startsWith("sealed the backup")));
+  await b.close();
+  assert.ok(!logs.some((line) => line.includes("failed to leave")), "the last one has waited for a leader until its deadline");
+  await assert.rejects(open(3, { peer }), { code: "INCOMPATIBLE", message: /listens for peers, but this node only dials/ });
+});
 
 test("a replica does not dial a Unix socket that the bucket names", { skip: process.platform === "win32" }, async (context) => {
   const { root, url, open } = await createDeployment(context);

@@ -12,7 +12,6 @@ import { pathToFileURL } from "node:url";
 import { build, type BuildOptions } from "esbuild";
 import { VERSION } from "../../src/version.ts";
 import { ROOT, readText } from "../support/paths.ts";
-import { slowTest } from "../support/depth.ts";
 
 /**
  * Opens an engine with `options`, writes, reads from its own directory, closes, and prints
@@ -268,7 +267,7 @@ test("an application bundled by esbuild starts its threads from adjacent files o
   assert.equal(runNode(moved), "works\n");
 });
 
-slowTest("an application bundled by esbuild backs up from an adjacent worker file", async () => {
+test("an application bundled by esbuild backs up from an adjacent worker file", async () => {
   for (const format of ["esm", "cjs"] as const) {
     const bucket = path.join(directory, `bucket-${format}`);
     const options = JSON.stringify({ backup: { url: pathToFileURL(bucket).href }, closeTimeoutMs: 120_000 });
