@@ -38,11 +38,6 @@ const keepsLast = ({ deduplication }: JobsOptions): boolean => deduplication?.ke
 
 /** The steps that programs leave out. */
 const AVOIDED: Readonly<Record<string, (situation: Situation) => boolean>> = {
-  "Redis ignores the priorities of the jobs that retryJobs() and promoteJobs() move": (situation) => {
-    if (!calls(situation.step, "retryJobs", "promoteJobs")) return false;
-    const { state = "delayed" } = situation.step.args[0] as { state?: State };
-    return jobsIn(situation, state).some(({ priority }) => priority > 0);
-  },
   "Redis keeps the delay of a job that promoteJobs() has moved, and applies it again once the job's children have ended": (
     situation,
   ) => calls(situation.step, "moveToWaitingChildren", "waitForChild") && (targetOf(situation)?.delay ?? 0) > 0,
@@ -74,8 +69,6 @@ const AVOIDED: Readonly<Record<string, (situation: Situation) => boolean>> = {
         (job) => deduplication?.replace && job.parentKey && job.deduplicationId === deduplication.id,
       ),
     ),
-  "In drain(), Redis drops a scheduler's waiting job from its list, and keeps the ID of a deleted one instead": (situation) =>
-    calls(situation.step, "drain") && jobsIn(situation, "waiting").some(({ repeatJobKey }) => repeatJobKey),
   "Redis does not replace a scheduler's waiting job while the queue is paused, and adds a second one": (situation) =>
     calls(situation.step, "upsertJobScheduler") &&
     situation.earlier.findLast((step) => step.queue === situation.step.queue && calls(step, "pause", "resume"))?.method ===
