@@ -103,8 +103,9 @@ export class Operator {
     }
     this.counts.moved++;
     const after = knownLeader(engine);
-    // A caller that was suspended may learn of the transfer and of later elections at the same time.
-    const elected = [...this.#leaders].slice(electionsBefore).filter(([, leader]) => leader.startsWith(`${target?.name}#`));
+    // The target may already lead without the caller knowing it, and the caller may learn of that and of later elections at once.
+    const sinceCall = [...this.#leaders].slice(Math.max(0, electionsBefore - 1));
+    const elected = sinceCall.filter(([, leader]) => leader.startsWith(`${target?.name}#`));
     const targetTerms = [...elected.map(([term]) => term), ...(before !== undefined && before.id === to ? [before.term] : [])];
     const wasSucceeded = targetTerms.some((term) => term < (after?.term ?? Number.POSITIVE_INFINITY));
     // The caller may know no leader at either time, if the next transfer has begun by the time that it learns of its own.
