@@ -141,6 +141,12 @@ export const SIMULATOR_MUTANTS: readonly SimulatorMutant[] = [
     maxSeeds: 20,
   },
   {
+    name: "a leadership transfer is reported as complete while another member leads",
+    edits: [{ file: "node/leadership/leadership-transfers.ts", find: ": leader === to;", replace: ": true;" }],
+    profile: OPERATED,
+    maxSeeds: 3,
+  },
+  {
     name: "a node is told that it has joined before that is committed",
     edits: [
       {
