@@ -78,4 +78,5 @@ export const REGRESSIONS: readonly Regression[] = [
   { seed: 1_852_740_051, bug: "a member took itself for wiped after two impostors had rejected it, seconds apart" },
   { seed: 1_929_815_128, bug: "the simulated operator blamed a transfer that succeeded just before the next one began" },
   { seed: 1_753_500_772, bug: "the simulated operator blamed a transfer to a leader that its caller did not know yet" },
+  { seed: 1_753_500_806, bug: "the check of leader completeness took an entry's term for the term in which it was committed" },
 ];

@@ -6,6 +6,7 @@ export class CommittedEntries {
    */
   #first = 0;
   readonly #terms: number[] = [];
+  readonly #commitTerms: number[] = [];
 
   get lastIndex(): number {
     return this.#first + this.#terms.length - 1;
@@ -20,9 +21,15 @@ export class CommittedEntries {
     return this.#terms[index - this.#first];
   }
 
+  /** Returns the term in which the entry was committed, which is later than its own if another leader committed it. */
+  commitTermAt(index: number): number | undefined {
+    return this.#commitTerms[index - this.#first];
+  }
+
   /** Adds the next entry. */
-  add(index: number, term: number): void {
+  add(index: number, term: number, commitTerm: number): void {
     if (this.#terms.length === 0) this.#first = index;
     this.#terms.push(term);
+    this.#commitTerms.push(commitTerm);
   }
 }

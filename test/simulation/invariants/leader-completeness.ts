@@ -18,8 +18,8 @@ export class LeaderCompleteness implements Invariant {
     const committed = this.#committed;
     for (let index = Math.max(committed.firstIndex, raft.firstIndex); index <= committed.lastIndex; index++) {
       const term = committed.termAt(index) as number;
-      // A deposed leader may not know yet that another was elected. It is exempt.
-      if (term > raft.term) return;
+      // A candidate may receive its votes after the leader of a later term has committed more, including older entries.
+      if (committed.commitTermAt(index)! > raft.term) return;
       if (raft.termAt(index) !== term) {
         throw new CheckFailure(
           "leader completeness",

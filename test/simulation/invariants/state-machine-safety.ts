@@ -27,7 +27,8 @@ export class StateMachineSafety implements Invariant {
           `${member.name} committed index ${index} with term ${term}, but another member committed it with term ${other}`,
         );
       }
-      if (other === undefined && (committed.firstIndex === 0 || index === committed.lastIndex + 1)) committed.add(index, term);
+      if (other === undefined && (committed.firstIndex === 0 || index === committed.lastIndex + 1))
+        committed.add(index, term, raft.term);
     }
   }
 }

@@ -9,6 +9,8 @@ import { type TestCluster, type TestMember, letterOf } from "./cluster.ts";
 
 interface CommittedEntry {
   readonly term: number;
+  /** Later than `term` if another leader committed it. */
+  readonly commitTerm: number;
   readonly record: Uint8Array | undefined;
 }
 
@@ -42,7 +44,7 @@ export class Invariants {
 
   /**
    * Election Safety: a term has at most one leader (Raft 5.2). Leader Completeness: a new leader
-   * has every committed entry (Raft 5.4.3).
+   * has every entry that was committed in an earlier term (Raft 5.4.3).
    */
   #checkElectionSafety({ raft, letter }: TestMember): void {
     if (raft.role !== "leader") return;
@@ -55,13 +57,12 @@ export class Invariants {
     this.#leaderByTerm.set(raft.term, raft.id);
     for (let index = Math.max(1, raft.firstIndex); index < this.#committed.length; index++) {
       const committed = this.#committed[index];
-      if (committed === undefined || committed.term > raft.term) continue;
+      if (committed === undefined || committed.commitTerm > raft.term) continue;
       assert(
         raft.termAt(index) === committed.term,
         `Leader Completeness: ${letter}, leader of ${raft.term}, lacks ${index}/${committed.term}`,
       );
     }
-    assert(raft.lastIndex >= this.committedIndex, `Leader Completeness: the log of ${letter} ends before the commit index`);
   }
 
   /** Leader Append-Only: a leader never overwrites or deletes entries in its log (Raft 5.3). */
@@ -89,7 +90,7 @@ export class Invariants {
       const record = raft.entries(index, index, 1)[0]?.record;
       const committed = this.#committed[index];
       if (committed === undefined) {
-        this.#committed[index] = { term, record };
+        this.#committed[index] = { term, commitTerm: raft.term, record };
         this.#checkDurableOnQuorum(index, term, raft.id);
         continue;
       }
