@@ -94,7 +94,7 @@ export class StatusReporter {
       raft?.leader !== undefined && raft.termAt(raft.commitIndex) === raft.term && !membership.readiness.isCutOff(raft, now);
     const servesReads = this.#status?.hasCaughtUp === true || reads.hasCaughtUp;
     // Until the entry that adds it arrives, a new member lists everybody as a learner.
-    const isCurrent = hasCommittedInTerm && raft.hasCaughtUp && servesReads && raft.configuration.incoming.length > 0;
+    const isCurrent = hasCommittedInTerm && this.#hasAppliedLog(raft) && servesReads && raft.configuration.incoming.length > 0;
     const hasCaughtUp = raft !== undefined && !membership.pairReadiness.isWaiting(raft, isCurrent, now) && isCurrent;
     const { awaitsVote } = membership.pairReadiness;
     const isStalled = raft !== undefined && membership.readiness.isStalled(raft, isCurrent, now);
@@ -204,6 +204,11 @@ export class StatusReporter {
       ...(ledgerProblem === undefined ? {} : { ledgerProblem }),
     };
     this.#context.post({ kind: "status", status: this.#status });
+  }
+
+  /** A member can become the leader once it has the log, which may be long before it has applied it. */
+  #hasAppliedLog(raft: Raft): boolean {
+    return raft.role === "leader" ? raft.termAt(this.#context.state.appliedIndex) === raft.term : raft.hasCaughtUp;
   }
 
   /** Returns whether this member's disk, rather than a missing quorum, keeps it from reaching the current term. */

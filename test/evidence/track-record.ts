@@ -34,6 +34,13 @@ export const TRACK_RECORD: readonly Bug[] = [
   },
   {
     area: "Storage and replication",
+    bug: "The leadership moved to a member that was still catching up, which then reported ready while its calls timed out.",
+    foundBy: "The soak on a busy machine",
+    file: "test/simulation/priorities.simulation.test.ts",
+    test: "a returning member's priority counts only once it has applied what it has missed",
+  },
+  {
+    area: "Storage and replication",
     bug: "A member that waited for its cluster could add up the rejections of two unrelated processes at different times, and fail.",
     foundBy: "Simulator seed 1852740051",
     file: "test/simulation/bootstrap.simulation.test.ts",

@@ -55,3 +55,56 @@ slowTest("leadership does not flap if the highest-priority voter cannot keep it"
   const changes = terms() - before;
   assert.ok(changes >= 1 && changes <= 10, `${changes} changes in half an hour`);
 });
+
+/** Returns a cluster whose members apply one record per iteration, and a function that makes n3's iterations take 2 ms. */
+async function startWithSlowApply(priorities: readonly number[]) {
+  const cluster = new ObservedCluster({ seed: 3, nodes: 3, priorities, node: { maxIterationRecords: 1 } });
+  for (const node of cluster.nodes) cluster.start(node);
+  await cluster.scheduler.advance(40_000);
+  const [n1, n3] = [cluster.node("n1"), cluster.node("n3")];
+  return {
+    cluster,
+    n3,
+    slowDown(): void {
+      const process = n3.process!;
+      process.clock.defer = (run) => void process.deliverAfter(2, run);
+    },
+    async putKeys(count: number): Promise<void> {
+      n1.process!.deliver(() => {
+        for (let key = 0; key < count; key++) void n1.engine!.put(`k${key}`, "");
+      });
+      await cluster.scheduler.advance(500);
+    },
+    /** Returns the number of committed entries that n3 has yet to apply. */
+    lag(): number {
+      const { raft, appliedIndex } = cluster.inspect(n3)!;
+      return raft!.commitIndex - appliedIndex;
+    },
+  };
+}
+
+test("a returning member's priority counts only once it has applied what it has missed", async () => {
+  const { cluster, n3, slowDown, putKeys, lag } = await startWithSlowApply([0, 0, 5]);
+  cluster.crash(n3);
+  await cluster.scheduler.advance(10_000);
+  await putKeys(8_000);
+  cluster.start(n3);
+  slowDown();
+  await cluster.scheduler.advance(14_000);
+  assert.ok(lag() > 0);
+  assert.equal(cluster.inspect(n3)!.raft!.role, "follower");
+  await cluster.scheduler.advance(30_000);
+  assert.ok(n3.engine!.isLeader());
+});
+
+test("a new leader is ready only once it has applied the entries of earlier terms", async () => {
+  const { cluster, n3, slowDown, putKeys, lag } = await startWithSlowApply([5, 0, 0]);
+  slowDown();
+  await putKeys(2_000);
+  n3.process!.deliver(() => void n3.engine!.cluster.moveLeader(n3.memberId));
+  await cluster.scheduler.advance(500);
+  assert.ok(lag() > 0);
+  assert.deepEqual([cluster.inspect(n3)!.raft!.role, n3.engine!.state.kind], ["leader", "starting"]);
+  await cluster.scheduler.advance(5_000);
+  assert.equal(n3.engine!.state.kind, "ready");
+});

@@ -3,9 +3,9 @@
  * application lead and a distant one leads only if it must.
  *
  * Each follower with a priority reports it to the leader periodically, but stays silent while unfit
- * to lead: when it is closing, its disk is full, or its data has diverged. The leader waits until
- * the reports have been steady for a while. It backs off after each attempt, because the target may
- * hand leadership back, for example because of a slow disk.
+ * to lead: when it is catching up or closing, its disk is full, or its data has diverged. The leader
+ * waits until the reports have been steady for a while. It backs off after each attempt, because the
+ * target may hand leadership back, for example because of a slow disk.
  *
  * An excluded member (leader-exclusions.ts) ranks below every priority.
  */
@@ -64,7 +64,7 @@ export class LeaderPriorities implements PolledComponent {
   #report(raft: Raft, now: number): void {
     const { options, phase, storage, identity, send } = this.#context;
     this.#nextReportAt = now + PRIORITY_REPORT_TIMEOUTS * options.electionTimeoutMs;
-    const canLead = phase === "open" && !storage.full && identity.isDiverged !== true;
+    const canLead = phase === "open" && raft.hasCaughtUp && !storage.full && identity.isDiverged !== true;
     if (canLead && raft.leader !== undefined) send(raft.leader, "urgent", priorityFrame.encode({ priority: options.priority }));
   }
 
