@@ -114,6 +114,7 @@ export function createComponents(context: NodeContext, host: ComponentHost): Com
     isHeld: () => isHeld() || timeMarks.holdsWrites,
     isCheckpointLagging: () => snapshots.lag.blocksProposals,
     hasLeader: () => context.raft?.leader !== undefined,
+    isAwaitingApply: (index) => index > state.appliedIndex && index <= (context.raft?.commitIndex ?? 0),
     isCallerBehind: (call) => state.unread.isFarBehind(call),
     session: new NodeSession({
       now,

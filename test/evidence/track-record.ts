@@ -36,7 +36,7 @@ export const TRACK_RECORD: readonly Bug[] = [
     area: "Storage and replication",
     bug: "The leadership moved to a member that was still catching up, which then reported ready while its calls timed out.",
     foundBy: "The soak on a busy machine",
-    file: "test/simulation/priorities.simulation.test.ts",
+    file: "test/simulation/slow-apply.simulation.test.ts",
     test: "a returning member's priority counts only once it has applied what it has missed",
   },
   {

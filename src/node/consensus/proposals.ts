@@ -65,6 +65,8 @@ interface Batch extends PendingWrite, ResultDelivery {
   term: number;
   /** Position among the batches forwarded in that term, or 0 if proposed locally. */
   ordinal: number;
+  /** The index of its entry in that term. For a forwarded batch, the lowest that it can have. */
+  minIndex: number;
   /** The commands' sequence numbers in this node's session. */
   sequenceRange: SequenceRange | undefined;
   /**
@@ -92,6 +94,8 @@ export interface ProposalsOptions extends ForwardedWritesOptions {
   /** Returns whether the calling thread has too many unread results. Default: always false. */
   isCallerBehind?(call: CallId): boolean;
   hasLeader(): boolean;
+  /** Returns whether the entry is committed, but not yet applied on this node. Default: always false. */
+  isAwaitingApply?(index: number): boolean;
   /** Called when a batch is proposed at `index`, or with 0 when it is forwarded. */
   onSubmitted?(call: CallId, index: number): void;
   fail(call: CallId, error: EngineError): void;
@@ -206,6 +210,7 @@ export class Proposals implements PolledComponent, PendingCalls {
       record: call.record,
       term: 0,
       ordinal: 0,
+      minIndex: 0,
       sequenceRange: undefined,
       mayHaveApplied: false,
       isUrgent: call.isUrgent === true,
@@ -377,6 +382,7 @@ export class Proposals implements PolledComponent, PendingCalls {
     if (entry === undefined) return false;
     this.#options.quota?.onProposed(entry.index, batch.record, batch.commands);
     batch.term = entry.term;
+    batch.minIndex = entry.index;
     this.#options.onSubmitted?.(batch.call, entry.index);
     return true;
   }
@@ -392,6 +398,7 @@ export class Proposals implements PolledComponent, PendingCalls {
       if (batch === undefined || !this.#admit(batch, sequence)) continue;
       this.#writeHeader(batch, sequence, now);
       batch.term = raft.term;
+      batch.minIndex = raft.commitIndex + 1;
       const lane = this.#getLane(batch);
       batch.ordinal = lane.nextOrdinal++;
       lane.sent.push({ sequence, ordinal: batch.ordinal });
@@ -488,17 +495,21 @@ export class Proposals implements PolledComponent, PendingCalls {
   }
 
   expire(now: number): number {
-    const nextDeadline = expireDue(this.#batches, now, (sequence, { term, mayHaveApplied, timeoutMs }) => {
-      const wasProposed = term !== 0 || mayHaveApplied;
-      const waitedFor = wasProposed ? "quorum" : this.#options.hasLeader() ? "queue" : "leader";
-      const message = wasProposed
-        ? `no response from a quorum within ${timeoutMs} ms: the write may have been applied; read before retrying`
-        : `no leader accepted the write within ${timeoutMs} ms: nothing was changed`;
-      this.#fail(sequence, new EngineError("TIMEOUT", message, { timeoutMs, waitedFor }, { mayHaveApplied: wasProposed }));
-    });
+    const nextDeadline = expireDue(this.#batches, now, (sequence, batch) => this.#fail(sequence, this.#timeoutError(batch)));
     // Without a leader this queue is never drained, so abandoned batches would accumulate.
     if (this.#waiting.length > 2 * this.#batches.size + 1_000) this.#waiting.filter((sequence) => this.#batches.has(sequence));
     return nextDeadline;
+  }
+
+  #timeoutError({ term, minIndex, mayHaveApplied, timeoutMs }: Batch): EngineError {
+    if (term === 0 && !mayHaveApplied) {
+      const message = `no leader accepted the write within ${timeoutMs} ms: nothing was changed`;
+      return new EngineError("TIMEOUT", message, { timeoutMs, waitedFor: this.#options.hasLeader() ? "queue" : "leader" });
+    }
+    const waitedFor = this.#options.isAwaitingApply?.(minIndex) === true ? "queue" : "quorum";
+    const cause = waitedFor === "queue" ? "this node did not apply the committed entries" : "no response from a quorum";
+    const message = `${cause} within ${timeoutMs} ms: the write may have been applied; read before retrying`;
+    return new EngineError("TIMEOUT", message, { timeoutMs, waitedFor }, { mayHaveApplied: true });
   }
 
   failAll(createError: (mayHaveApplied: boolean) => EngineError): void {
