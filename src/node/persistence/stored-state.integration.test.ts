@@ -10,6 +10,7 @@ import { resolveOptions } from "../../options/resolve-options.ts";
 import { openEmbeddedEngine, type EmbeddedEngine } from "../../engine/embedded-engine.ts";
 import { createNodeClock } from "../../host/time/node-clock.ts";
 import { Engine, EngineError } from "../../index.ts";
+import { SECTOR_BYTES } from "../../storage/log/log-format.ts";
 import { openDiskStorage } from "../../storage/thread/disk-storage.ts";
 import type { Environment } from "../context/environment.ts";
 import { openInlineNode } from "../threads/inline-port.ts";
@@ -122,8 +123,9 @@ test("a store that has lost its header or its synced tail is rejected on the nex
     const engine = await openSmall(dataDir);
     for (let round = 0; round < 10; round++) await writeRound(engine, round);
     await engine.close();
-    const last = storeFiles(dataDir).at(-1)!;
-    truncateSync(last, 512);
+    // A segment that was created just before close() has only its head, and so nothing to lose.
+    const last = storeFiles(dataDir).findLast((path) => statSync(path).size > SECTOR_BYTES)!;
+    truncateSync(last, SECTOR_BYTES);
     await assert.rejects(openSmall(dataDir), (error) => EngineError.is(error, "CORRUPT") && error.details.path !== "");
   });
 });
