@@ -9,7 +9,7 @@ import { spawnSync } from "node:child_process";
 import { setTimeout as sleep } from "node:timers/promises";
 import { repoPath } from "../../test/support/paths.ts";
 import type { BenchContext } from "../context.ts";
-import { buildDelays } from "../replicas/delays.ts";
+import { buildDelays, ZONE_DELAYS } from "../replicas/delays.ts";
 import { median, round, summarize, table } from "../report.ts";
 import type { MachineLoad, MachineReport } from "./load.ts";
 import { startTrio, type Trio, type TrioMember } from "./trio.ts";
@@ -18,8 +18,6 @@ export type Shape = "zones" | "loopback";
 type Side = "hashicorp" | "machine" | "keys" | "machine on a follower" | "keys on a follower" | "floor";
 type Required = Partial<Readonly<Record<"machine" | "keys" | "machine relative to keys", number>>>;
 type Workload = readonly [operation: MachineLoad["operation"], callers: number, required?: Required];
-
-const ZONE_DELAYS = { roundTripMs: 1, syncMs: 2 };
 
 /** Across zones, a read is required relative to the round trip. Anything else is relative to hashicorp/raft. */
 const WORKLOADS: Readonly<Record<Shape, readonly Workload[]>> = {

@@ -1,4 +1,5 @@
 /** Renders docs/performance.md. Every figure in it comes from the recording. */
+import { ZONE_DELAYS } from "../replicas/delays.ts";
 import { median, type Series } from "../report.ts";
 import type { Recording } from "./recording.ts";
 import { formatRatio, renderSpeedChart, type Bar } from "./speed-chart.ts";
@@ -74,7 +75,34 @@ export class Figures {
 const EMBEDDED_AND_REMOTE = { embedded: "embedded", "connect()": "connect()" };
 const OURS_AND_ETCD = [{ "d-engine": "this" }, { etcd: "etcd" }] as const;
 
-function renderRaftLibrary(figures: Figures): string {
+function renderZones(figures: Figures): string {
+  const callers = { "1,000 callers": "1,000 callers", "100 callers": "100 callers", "one caller": "1 caller" };
+  const writes = Object.entries({ commands: "machine", increments: "keys" }).flatMap(([label, side]) =>
+    Object.entries(callers).map(([who, count]): Workload => [`${label}, ${who}`, `zones, ${side}: writes, ${count}`, "/s"]),
+  );
+  const ours = { "on the leader": "ours", "on a follower": "follower" };
+  const reads = Object.entries({ queries: "machine", gets: "keys" }).flatMap(([label, side]) =>
+    [100, 1].map((count) => {
+      const name = `zones, ${side}: linearizable reads, ${count} caller`;
+      const limit = (1_000 * count) / ZONE_DELAYS.roundTripMs;
+      const shares = [...Object.values(ours), "hashicorp"].map((each) => (figures.median(name, each) / limit).toFixed(2));
+      return [`${label}, ${count === 1 ? "one caller" : `${count} callers`}`, ...shares];
+    }),
+  );
+  return `### Across three zones
+
+Both sides are delayed as in a cloud region, where a round trip between members takes ${ZONE_DELAYS.roundTripMs} ms and a sync ${ZONE_DELAYS.syncMs} ms. d-engine also serves
+callers on a follower. hashicorp/raft does not, so its callers are always on the leader.
+
+${figures.compare("zones", "Write throughput across three zones relative to hashicorp/raft", writes, ours, { "hashicorp/raft": "hashicorp" })}
+
+A linearizable read needs one round trip, so the next table counts reads per round trip and caller, and 1 is the limit. hashicorp/raft can exceed it,
+because \`VerifyLeader\` may skip part of the round trip. Its reads are therefore [not like for like](comparison.md#compared-with-hashicorpraft).
+
+${table(["linearizable", ...Object.keys(ours), "hashicorp/raft"], reads)}`;
+}
+
+function renderLoopback(figures: Figures): string {
   const sides = [{ "d-engine": "ours" }, { "hashicorp/raft": "hashicorp" }] as const;
   const machine: readonly Workload[] = [
     ["commands, 1,000 callers", "machine: writes, 1,000 callers", "/s"],
@@ -92,22 +120,31 @@ function renderRaftLibrary(figures: Figures): string {
     ["linearizable gets, 100 callers", "keys: linearizable reads, 100 callers", "/s"],
     ["linearizable gets, one caller", "keys: linearizable reads, 1 caller", "/s"],
   ];
-  return `## Compared with hashicorp/raft
+  return `### On loopback
 
-On both sides, three processes keep the balances of 10,000 accounts, and the callers run in the
-leader's process. A write is synced on a majority before it is acknowledged. hashicorp/raft keeps its log in raft-wal, and is tuned to batch up to 1,024 entries.
-Its linearizable reads call \`VerifyLeader\`, and its eventual reads take a read lock on a map. d-engine has its default settings.
-
-First, the balances are [a state machine](state-machines.md):
+Without those delays, and with the callers on the leader, the results show mostly CPU time and thread wakeups:
 
 ${figures.compare("machines", "Throughput of a state machine relative to hashicorp/raft", machine, ...sides)}
-
-Then each balance is a [key](keys.md), which also has a revision and a history:
 
 ${figures.compare("keys", "Throughput of keys relative to hashicorp/raft", keys, ...sides)}
 
 A single caller's writes and linearizable reads are slower here, because each crosses to the member's thread and back. That thread keeps the cluster running
-while your event loop is blocked. The reads are also [not like for like](comparison.md#compared-with-hashicorpraft), because \`VerifyLeader\` may skip part of a round trip.`;
+while your event loop is blocked.`;
+}
+
+function renderRaftLibrary(figures: Figures): string {
+  return `## Compared with hashicorp/raft
+
+On both sides, three processes keep the balances of 10,000 accounts, and a write is synced on a majority before it is acknowledged.
+hashicorp/raft keeps its log in raft-wal, and is tuned to batch up to 1,024 entries. Its linearizable reads call \`VerifyLeader\`, and its eventual
+reads take a read lock on a map.
+
+d-engine has its default settings, and is measured in two forms. With **commands** and **queries**, the balances are [a state machine](state-machines.md).
+With **increments** and **gets**, each balance is a [key](keys.md), which also has a revision and a history.
+
+${renderZones(figures)}
+
+${renderLoopback(figures)}`;
 }
 
 function renderReplicas(figures: Figures): string {
@@ -359,8 +396,8 @@ export function renderPage(recording: Recording): Page {
   const sections = renderers.map((render) => render(figures));
   const markdown = `# Performance
 
-**With many concurrent callers, three embedded members commit more writes than hashicorp/raft, and a server commits more than etcd. For a single caller,
-hashicorp/raft has the lower latency, and etcd about the same.** A write waits until a majority of the members has synced it to disk.
+**With many concurrent callers, three embedded members in three zones commit more writes than hashicorp/raft, and a server commits more than etcd. For a single
+caller, the latency is about the same as theirs, except on loopback, where that of hashicorp/raft is lower.** A write waits until a majority of the members has synced it to disk.
 Concurrent writes share one log entry and one sync, so d-engine does better with many callers than with one.
 
 If you are replacing Redis, start at [A web application](#a-web-application).
@@ -373,6 +410,8 @@ In the charts, a bar to the right means that d-engine is that many times as fast
 * With **\`appendfsync always\`**, Redis also syncs before it acknowledges. With **\`everysec\`**, a crash can lose its last second of writes.
 * A **pair** is a cluster of two.
 * All servers and clients share one small virtual machine, so three members compete for its cores. In comparisons, no connection is encrypted.
+* Virtual machines of the same type can differ threefold in speed, so compare the columns of a table, and not its figures with your own. On a slow one,
+  as here, CPU time counts for more, which lowers d-engine's ratios to hashicorp/raft.
 * The products alternate in short runs, which can differ from their median by half. Tables have the medians, and charts the median ratio of adjacent runs,
   which can differ from the quotient of two columns. Key throughput, contended locks, backups, logins and slow links were measured once.
 

@@ -7,7 +7,7 @@ import type { BenchContext } from "../context.ts";
 import { redisVersion, startRedis } from "../harness/redis.ts";
 import { median, round, summarize } from "../report.ts";
 import type { CallKind, CallsCommand, CallSide } from "./calls-member.ts";
-import { buildDelays } from "./delays.ts";
+import { buildDelays, ZONE_DELAYS } from "./delays.ts";
 
 interface Setting {
   readonly name: string;
@@ -19,7 +19,7 @@ interface Setting {
 
 /** "slow" makes CPU time negligible, so it only counts round trips and syncs. */
 const SETTINGS: readonly Setting[] = [
-  { name: "cloud", roundTripMs: 1, syncMs: 2, required: { get: 0.45, put: 0.22, lock: 0.22, session: 2 } },
+  { name: "cloud", ...ZONE_DELAYS, required: { get: 0.45, put: 0.22, lock: 0.22, session: 2 } },
   { name: "slow", roundTripMs: 40, syncMs: 80, required: { get: 0.8, put: 0.27, lock: 0.27 } },
 ];
 const SIDES: readonly CallSide[] = ["d-engine", "Redis"];

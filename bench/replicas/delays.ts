@@ -4,10 +4,15 @@ import { mkdtempSync, writeFileSync } from "node:fs";
 import path from "node:path";
 import { repoPath } from "../../test/support/paths.ts";
 
+type DelaysMs = Readonly<Record<"roundTripMs" | "syncMs", number>>;
+
+/** Three zones of one cloud region. */
+export const ZONE_DELAYS: DelaysMs = { roundTripMs: 1, syncMs: 2 };
+
 export interface Delays {
   /** The variables of the processes that get the delays, which start at 0. */
   readonly env: Readonly<Record<string, string>>;
-  set(delays: Readonly<Record<"roundTripMs" | "syncMs", number>>): void;
+  set(delays: DelaysMs): void;
 }
 
 /** Returns undefined without Linux and a C compiler. */
